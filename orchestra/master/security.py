@@ -1,7 +1,8 @@
 """Assembles a master's access control, in two steps.
 
-1. A store backend calls `open_gate` while it opens, because the connections between masters already need TLS.
-   It loads the master's key file, and creates the `Gate`, which authenticates, limits and authorizes calls.
+1. A store backend (the embedded Raft store, or etcd) calls `open_gate` while it opens, because the
+   connections between masters already need TLS. `open_gate` loads the master's key file, and creates the
+   `Gate`, which authenticates, limits and authorizes calls.
 2. `run.assemble` calls `start_access` once the store is open. It connects the gate to the credentials and
    roles in the store, and creates the object store with admission and encryption at rest.
 
@@ -62,10 +63,13 @@ async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
         raise OrchestraError(
             f"{path}: has the keys of an earlier cluster: move it away, or restore that cluster's data"
         )
+    # `etcd_listen` is the address at which the embedded store serves etcd's API, if it does.
     addresses = [each for each in (settings.advertise, settings.listen, settings.etcd_listen) if each]
     hosts = [host_of(each) for each in addresses if not is_wildcard(each)]
     # Collect the hosts for the serving certificate. The Service `kubernetes` lists the IP address behind a
     # host name or a wildcard, so in those cases the certificate needs all addresses of the machine.
+    # `ip_problem` returns an error message for a text that is not an IP address. LOCAL_API_HOST is the
+    # loopback address at which pods reach a master that listens on 127.0.0.1.
     has_unknown_ip = any(map(is_wildcard, addresses)) or any(ip_problem(host.strip("[]")) for host in hosts)
     hosts += ("localhost", "127.0.0.1", "::1", LOCAL_API_HOST, os.uname().nodename, *settings.tls_names)
     if has_unknown_ip:
@@ -83,6 +87,7 @@ def _belongs_to_cluster(stored: pb.MasterKeys, settings: MasterSettings) -> bool
     if settings.join_string is not None:
         # The join string that the user gives to --join pins the public key of the cluster's authority.
         return key_id(settings.join_string.pin) in stored.keyring.authority_keys
+    # `settings.join` has the addresses of the running masters whose cluster this one joins.
     return bool(settings.join or settings.etcd) or (settings.data_dir / WAL).exists()
 
 
@@ -118,8 +123,8 @@ async def start_access(
     """Connects the gate to the store, and starts the tasks of access control.
 
     Returns the object store of the APIs, the encrypting store below it, and the admission plugin that records
-    writes for the dashboard's history. `is_parent` is false in the child processes of a master. They neither
-    maintain the cluster's keys nor write the audit log.
+    writes for the dashboard's history. A master may run as several processes, and `is_parent` is false in
+    its child processes. They neither maintain the cluster's keys nor write the audit log.
 
     Raises: OrchestraError.
     """
@@ -140,10 +145,11 @@ async def start_access(
         authorize=partial(authorize, gate),
         author=partial(calling_author, gate, encrypted_store),
     )
-    # `backend.names` returns the names of all masters.
+    # `records` caches the credentials and the Trust record. `backend.names` returns the names of all masters.
     records = CredentialCache(backend.store, keys, clock, backend.names)
     policy = CachingAuthorizer(objects)
     await records.load()
+    # `keyring_version` is 0 until the cluster has had a keyring.
     if keys.trust.keyring_version and not keys.has_keyring and len(backend.names()) == 1:
         raise OrchestraError(
             f"{keys.path}: the cluster's keys are not there, and no other master has them: "
@@ -152,6 +158,7 @@ async def start_access(
     gate.attach(records, policy)
     supervisor.start("credentials", records.follow)
     supervisor.start("roles", policy.run)
+    # This task ends the streaming calls whose callers have lost their credential or a permission.
     supervisor.start("streams", gate.run)
     if not is_parent:
         return objects, encrypted_store, changes

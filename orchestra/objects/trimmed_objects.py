@@ -45,6 +45,7 @@ def cut_for_outline(kind: Kind, encoded: bytes) -> bytes:
 @cache
 def _schema_cutter() -> Callable[[bytes], bytes]:
     """Returns a function that keeps all fields of an encoded definition except `spec.versions[].schema`."""
+    # A path is a tuple of field names. A kind's `message` is the protobuf class of its objects.
     paths: list[Path] = []
     message: Any = CUSTOM_RESOURCE_DEFINITION.message
     descriptor = message.DESCRIPTOR
@@ -73,6 +74,7 @@ def _without_schemas(
     _copy_without(outline.spec, definition.spec, "versions")
     for version in definition.spec.versions:
         _copy_without(outline.spec.versions.add(), version, "schema")
+    # The last-applied-configuration annotation of `kubectl apply` contains the schemas too.
     outline.metadata.annotations.pop(LAST_APPLIED, None)
     return compact(outline)
 

@@ -34,8 +34,11 @@ class AgentShutdown:
 
     settings: AgentSettings
     session: MasterSession
+    # The pods of this node. Iterating over it yields their workers, the tasks that run them.
     registry: PodRegistry
+    # The node's PersistentVolumes.
     volumes: VolumeCatalog
+    # The files in which the agent keeps its state across restarts.
     store: NodeStateStore
     # Prepares the "death notice": the spawner's call that tells a master that the pods run without an agent.
     death_notice: DeathNoticeUpdater
@@ -52,6 +55,8 @@ class AgentShutdown:
             return True
         if self.settings.stop_pods_on_exit:
             await self._flush()
+            # This tells the master that the agent is exiting. Without `restarting_s`, the master does not
+            # wait for a new agent before it replaces the node's pods.
             await self.session.say_goodbye()
             self.close()
             await self.registry.stop_all(self.settings.exit_grace_seconds)
@@ -72,13 +77,16 @@ class AgentShutdown:
         """Moves the pods to other nodes as far as time allows, and then stops the remaining pods."""
         loop = asyncio.get_running_loop()
         began = loop.time()
+        # The last `critical_s` of the total `seconds` are reserved for critical pods, which stop last.
         critical_s = self.settings.shutdown_critical_seconds
         seconds = self.settings.shutdown_seconds
         # Ask the service manager for more time before it kills this process.
         notify.extend_stop_timeout(seconds + critical_s)
+        # `moved` is whether the master has begun to move the pods.
         moved = await node_shutdown.move_pods(self.session, self.registry, seconds, critical_s)
         left_s = seconds - critical_s - (loop.time() - began)
-        # Wait until the volumes of the moved pods are copied to their replicas, so that they can fail over.
+        # A replicated volume has a periodic copy on another node. Wait until the volumes of the moved pods
+        # have been copied once more, so that they can fail over to those nodes.
         await node_shutdown.wait_for_last_copies(
             self.session, self.registry, self.volumes, self.settings.name, left_s
         )

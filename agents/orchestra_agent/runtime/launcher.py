@@ -23,6 +23,7 @@ from orchestra_agent.runtime.contract import RuntimeFailure
 from orchestra_agent.runtime.spawner.linux import process_tags
 
 # The spawner's `python -c` program. Its first argument is the directory that contains `orchestra_agent`.
+# `protect_at_start` makes it run from a read-only mount of Python, which containers then cannot modify.
 _BOOTSTRAP = (
     "import sys; sys.path.insert(0, sys.argv[1]); "
     "from orchestra_agent.runtime.spawner import own_program; own_program.protect_at_start(sys.argv[2:]); "
@@ -40,8 +41,9 @@ _SPAWNER = Path(spawner.__file__).parent
 # A killed process exits only when it is scheduled, which takes a while on a busy machine.
 _KILL_TIMEOUT_S = 10.0
 _KILL_PAUSE_S = 0.002
-# File descriptors that a new spawner inherits and keeps open. A rootless agent puts its connection to the
-# process that holds its namespaces here, so that this process lives as long as the spawner.
+# File descriptors that a new spawner inherits and keeps open. A rootless agent has a helper process that
+# keeps its Linux namespaces alive. It puts its connection to that process here, so that the process lives as
+# long as the spawner.
 HELD_BY_SPAWNER: list[int] = []
 
 
@@ -156,6 +158,7 @@ def clear_leftovers(data_dir: Path) -> int:
     killed: set[int] = set()
     deadline = time.monotonic() + _KILL_TIMEOUT_S
     while time.monotonic() < deadline:
+        # The pids of the node's container processes, and those of its spawners.
         leftovers = process_tags.leftovers(node_tag)
         spawners = process_tags.spawners(node_tag)
         if not leftovers and not spawners:
@@ -208,7 +211,8 @@ def start_spawner(files: SpawnerFiles, runtime: str, linger_s: float) -> tuple[i
     ready_r, ready_w = os.pipe()
     directory = files.directory.resolve()
     arguments = ["start", str(listener.fileno()), str(files.node_tag()), runtime, str(linger_s), str(ready_w)]
-    # Orchestra's own programs run from these directories, which stay visible even below /tmp.
+    # Orchestra's own programs run from these directories. They stay visible in containers even if they are
+    # below /tmp, of which each container has its own.
     programs = [str(Path(orchestra.__file__).parents[1]), sys.prefix, sys.base_prefix]
     arguments += [str(directory), *programs, *_hidden_directories(directory)]
     try:

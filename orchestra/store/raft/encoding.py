@@ -3,8 +3,18 @@
 `*_to_wire` and `*_from_wire` convert to and from a protobuf message, and `encode_*` and `decode_*` to and
 from its bytes. `orchestra.store.replication` uses them for messages between members, for snapshot files and
 for the journal, which is Raft's log on disk. A "mark" is a snapshot's metadata: its last index and term, and
-the members at that point. `frm` and `to` are the member ids of a message's sender and receiver. The fields
-are copied one to one, and `model.py` explains each of them.
+the members at that point. `frm` and `to` are the member ids of a message's sender and receiver.
+
+The fields are copied one to one, and `model.py` explains each of them. These are not in the Raft paper:
+
+- `outgoing` has the old voters during a membership change, and `context` the members' names and addresses.
+- `hint_index` and `hint_term` tell the leader where to try next after a refusal.
+- `round` numbers the heartbeats that linearizable reads wait for.
+- `received` is a follower's last entry that is only in memory, or the number of durable snapshot chunks.
+- `stalled` means that the follower's disk is full or hangs.
+- `cold` means that the follower's API server is still filling its caches, so it is a poor next leader.
+- `pre` marks a pre-vote, and `transfer` an election during a leadership transfer.
+- `stream` identifies one attempt to send a snapshot.
 """
 
 from collections.abc import Callable
@@ -111,7 +121,7 @@ def mark_from_wire(wire: pb.SnapshotMark) -> SnapshotMark:
 
 
 def encode_mark(mark: SnapshotMark) -> bytes:
-    """Encodes a mark for the journal and for the member's identity file."""
+    """Encodes a mark for the journal, and for the file that stores the member's id and name."""
     return mark_to_wire(mark).SerializeToString()
 
 

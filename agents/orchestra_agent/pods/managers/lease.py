@@ -1,7 +1,8 @@
 """Enforces the node's lease, which fences pods that must never run on two nodes at once.
 
 The lease is the promise of the masters (the control plane) not to start this node's pods elsewhere until a
-certain time. A pod with the at-most-one annotation is "leased": it runs only while the node holds the lease.
+certain time. A pod with the annotation `orchestra.dev/at-most-one` is "leased": it runs only while the node
+holds the lease.
 
 Each heartbeat that a master acknowledges renews the lease. Shortly before it expires, the node agent stops
 the leased pods gracefully. When it expires, the spawner kills their remaining processes, and the master may
@@ -52,6 +53,7 @@ class NodeLease:
             self._session.request_lease()
         while True:
             seen_version = self._registration.version
+            # `stop_at_ns` returns the time at which the last third of the lease begins.
             if self._registration.stop_at_ns(self._enforced_ns) > self._registration.now():
                 return
             await self._registration.wait_for_change(seen_version)
@@ -59,7 +61,7 @@ class NodeLease:
     async def run(self) -> None:
         """Gives the spawner each renewed lease, and stops leased pods before it expires. It never returns.
 
-        Raises: RuntimeLost.
+        Raises: RuntimeLost if the spawner has ended.
         """
         registration = self._registration
         while True:
@@ -67,6 +69,7 @@ class NodeLease:
             if registration.lease_until_ns > self._enforced_ns:
                 await self._runtime.set_lease(registration.lease_until_ns)
                 self._enforced_ns = registration.lease_until_ns
+                # This counts as a change of the registration, and so wakes `wait_until_held`.
                 registration.notify()
                 continue
             # The graceful stop begins when a third of the lease's duration is left.

@@ -44,7 +44,9 @@ def verdict_from_cluster_state(
     Returns None if these are in order, so that a discovery request to the server has to decide.
     """
     if not api.spec.HasField("service"):
+        # An APIService without a Service is "local": the API server serves it itself.
         return AvailabilityVerdict(True, *LOCAL_REASON_AND_MESSAGE)
+    # The masters (Orchestra's API servers) serve some group versions themselves, whatever an APIService says.
     if is_built_in(api.metadata.name):
         return AvailabilityVerdict(
             False, "BuiltIn", "the masters serve this API themselves, and pass no request on"

@@ -3,6 +3,9 @@
 That directory is on the node's own file system and not in the overlay, because images declare VOLUMEs for
 data that an overlay cannot hold, such as podman's layers. It is removed with the container's writable layer.
 
+A `MountSpec` describes one mount: the directory `source` on the node appears at `target` in the container,
+and `volume` is the directory that `source` must not leave. A `ProcessConfig` has the container's settings.
+
 Source: containerd's WithVolumes.
 """
 
@@ -17,6 +20,7 @@ from orchestra_agent.runtime.spawner.filesystem.overlay import remove_upper
 from orchestra_agent.runtime.spawner.filesystem.volume_sources import MountSpec
 from orchestra_agent.runtime.spawner.linux import syscalls
 
+# This replaces `typing.TYPE_CHECKING`, so that the spawner (the containers' parent process) stays small.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.config import ProcessConfig
@@ -40,6 +44,7 @@ def make(config: ProcessConfig, upper: str, others: Sequence[MountSpec]) -> list
         folder = f"{upper}/volume-{number}"
         mount = MountSpec(source=folder, target=path, read_only=False, volume=folder, kind=KIND)
         mount.in_image = True
+        # This setting is true if no cgroup restricts the container's devices.
         mount.flags = syscalls.MS_NODEV if config["no_devices_in_volumes"] else 0
         if mount.target not in taken:
             taken.add(mount.target)
@@ -53,8 +58,8 @@ def make(config: ProcessConfig, upper: str, others: Sequence[MountSpec]) -> list
 def fill(fd: int, mount: MountSpec) -> int:
     """Copies the image's files into the directory `fd`, before any volume covers them. Raises: OSError.
 
-    Returns the descriptor to mount. That is `fd`, or a clone of the image's own path if that is too large or
-    no directory, or -1 if the path must not be covered.
+    Returns the descriptor to mount. That is `fd`, or a detached bind mount (open_tree(2)) of the image's own
+    path if that is too large or no directory, or -1 if the path must not be covered.
     """
     path = os.path.realpath(mount.target)
     if path == "/" or f"{path}/".startswith(_KERNEL_DIRECTORIES):
