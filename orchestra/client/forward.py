@@ -66,13 +66,17 @@ class PortForward:
 
 
 async def pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, remote: Exchange) -> None:
-    """Copies data in both directions between a local connection and a pod's port, until `remote` ends."""
+    """Copies data in both directions between a local connection and a pod's port, until `remote` ends.
+
+    A "piece" is the data of one message of the stream, and PIECE_BYTES is the most that is sent in one.
+    """
 
     async def send() -> None:
         # A connection reset is treated like the end of the input.
         with contextlib.suppress(ConnectionError):
             while data := await reader.read(PIECE_BYTES):
                 await remote.send(data)
+        # Closes only the direction towards the pod.
         await remote.end()
 
     sending = asyncio.ensure_future(send())

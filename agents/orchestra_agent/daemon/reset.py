@@ -1,7 +1,7 @@
 """Implements `orchestra agent --reset`: removes everything that an agent has left on a machine.
 
-That is its containers and their parent process (the spawner), its network devices, mounts, cgroups and files.
-The data of persistent volumes is kept.
+The agent is the node daemon, like the kubelet. A reset removes its containers and their parent process (the
+spawner), its network devices, mounts, cgroups and files. The data of persistent volumes is kept.
 """
 
 import asyncio
@@ -28,12 +28,18 @@ _FOLDERS: Final = (
     "pods",
     "log",
     "images",
+    # The saved PersistentVolume objects.
     "held",
+    # The saved objects from which the node starts without the control plane.
     "kept",
+    # The manifests of static pods.
     "manifests",
+    # The files of the Ingress and Gateway proxy.
     "proxy",
     "spawner",
+    # An overlay layer with the mount points that an image may lack.
     "mount-points",
+    # The node's key and certificates.
     "identity",
     "identity.damaged",
 )
@@ -53,14 +59,18 @@ def plan_reset(data_dir: Path) -> list[str]:
     """Returns a description of each step of a reset, for users. It is empty if nothing is left."""
     files = SpawnerFiles(data_dir)
     steps = []
-    # The node's tag is a number that marks its processes, and from which its device names derive.
+    # The node's tag is a number that marks its processes, and from which its device names derive. It is
+    # stored in two files, so that a damaged one can be repaired.
     if files.tag.exists() or files.tag_copy.exists():
+        # The pids of the processes that carry this tag.
         running = process_tags.leftovers(files.node_tag())
         if running:
             steps.append(f"kill {len(running)} processes of its pods")
+        # The names of the node's network devices and of its nftables table.
         names = KernelNames(files.node_tag())
         if devices.exists(names):
             steps.append(f"delete its network devices, its routes and the nftables table {names.table}")
+    # A connection to the spawner succeeds only if it is running.
     client = files.connect() if data_dir.is_dir() else None
     if client is not None:
         client.close()
@@ -76,13 +86,17 @@ def plan_reset(data_dir: Path) -> list[str]:
 
 
 async def reset(data_dir: Path, print_line: Callable[[str], None], node_log_dir: Path | None = None) -> None:
-    """Prints the steps of the reset, and then carries them out. Raises: OrchestraError if an agent runs."""
+    """Prints the steps of the reset, and then carries them out. Raises: OrchestraError if an agent runs.
+
+    `node_log_dir` is the folder, such as /var/log, in which the agent has kept container logs.
+    """
     if not (data_dir / "spawner.sock").exists() and not (data_dir / "spawner.tag").exists():
         print_line(f"{data_dir}: no agent has used this directory, nothing to do")
         return
     with locked(data_dir):
         for step in plan_reset(data_dir):
             print_line(step)
+        # Stops the spawner and the containers, and removes the node's network devices and rules.
         await stop_leftovers(data_dir)
         for left in await asyncio.to_thread(_remove, data_dir):
             is_data = Path(left).name == VOLUMES_FOLDER

@@ -2,6 +2,10 @@
 
 Most verbs start by calling `find`. An object that does not exist does not stop the command: the verb handles
 the other objects, and then raises `Reported`, an error that carries a formatted line for each failure.
+
+A `Session` is one run of a command: its flags (`options`), positional `arguments`, namespace and API client.
+A `Selection` is what the arguments name: `kinds`, and `targets`, the (kind, name) of each named object. `all`
+is the argument of `get all`, which stands for a set of common kinds.
 """
 
 from collections.abc import Sequence
@@ -59,6 +63,7 @@ async def get_all(
         except NotFound as error:
             return error
         except InternalError as error:
+            # An internal error that names the object means that it is damaged in the store.
             if not (with_unreadable and error.name == name):
                 raise
             obj = kind.new()
@@ -189,6 +194,7 @@ async def targets_in_manifests(
     load_errors = [Reported(loaded.problems)] if loaded.problems else []
     if not loaded.objects:
         raise load_errors[0] if load_errors else UsageError("no objects passed")
+    # Objects without a namespace get the command's. With an explicit -n, another namespace is an error.
     set_namespaces(loaded.objects, session.settings.namespace, session.settings.is_namespace_explicit)
     # As with `apply -l`, the selector applies to the labels in the manifests.
     selector = parse_label_selector(getattr(session.options, "selector", ""))

@@ -3,8 +3,11 @@
 The pods are placed on a *model*, a simulated cluster, to which *simulated nodes* are added as needed. A
 *shape* is a kind of node that the *provider*, the administrator's program, can start. To *order* nodes is to
 request them from the provider. A shape's *record* has its open orders and recent failures. `PodShape` is
-unrelated: it is the scheduler's summary of a pod's requests and constraints. `plan.fill_plan` runs this
-module.
+unrelated: it is the scheduler's summary of a pod's requests and constraints.
+
+A node that the autoscaler removes goes through *stages*, of which the first is *draining*: its pods are
+evicted. A node is *usable* if it is Ready, and has no taint for a bad condition. `plan.fill_plan` runs this
+module, with the cluster's current state as `ScalingInput`.
 """
 
 from collections import Counter
@@ -34,7 +37,8 @@ class ScaleUpPlanner:
         self._model = model
         self._plan = plan
         self._daemons = [
-            # The template's hash does not matter for simulated pods.
+            # Each tells on which nodes a DaemonSet runs, and builds its pods. The revision is the template's
+            # hash, which does not matter for simulated pods.
             DaemonSetGeneration(each, revision="")
             for each in cluster.daemon_sets
             if not each.metadata.HasField("deletionTimestamp")
@@ -91,6 +95,7 @@ class ScaleUpPlanner:
             yield
 
     def _place(self, pod: core.Pod) -> None:
+        # The node that the scheduler would choose, if any.
         node = self._model.choose(pod)
         if node is None and not is_daemon(pod):
             # `obstacle` is the reason if the pod's volume claims rule out all nodes, and otherwise "".
@@ -108,6 +113,7 @@ class ScaleUpPlanner:
             self._failure_reasons.clear()
             self._model.place(pod, node)
             if not is_daemon(pod):
+                # The nodes on which this plan has placed a pod.
                 self._model.needed.add(node)
             if node in self._ordered:
                 self._plan.triggering_pods.setdefault(self._ordered[node], []).append(pod)
@@ -153,6 +159,7 @@ class ScaleUpPlanner:
         why = model.rejection_reason(pod, name)
         if not why:
             return ""
+        # `kept` has the nodes that must not be removed, each with the reason.
         self._plan.kept.setdefault(name, f"it does not take pod {name_of(pod)}, which would order another")
         return f"its newest node {name} is idle and does not take the pod: {why}"
 
@@ -174,6 +181,8 @@ class ScaleUpPlanner:
         """Adds a simulated node to the model, with the DaemonSets' pods for it. Returns its name."""
         # No real node has a space in its name.
         name = f"new {shape.name} {len(self._simulated)}"
+        # The Node that a new machine of this shape is expected to register. It is added to the model's
+        # `view`, which is the scheduler's state of the nodes and their pods.
         node = shape.template(name, self._examples[shape.name])
         self._model.view.set_node(node)
         self._simulated.append(name)
@@ -207,7 +216,7 @@ def _is_unschedulable(pod: core.Pod) -> bool:
 
 def _placement_order(pod: core.Pod) -> tuple[bool, int, int, int, str]:
     """Returns a sort key: DaemonSets' pods first, then by priority, then by size, to pack tightly."""
-    amounts = pod_amounts(pod.spec)
+    amounts = pod_amounts(pod.spec)  # The pod's total requests, as integers by resource.
     size = -amounts.get("cpu", 0), -amounts.get("memory", 0)
     return not is_daemon(pod), -pod.spec.priority, *size, name_of(pod)
 

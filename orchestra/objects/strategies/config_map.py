@@ -35,6 +35,7 @@ class ConfigMapStrategy(Strategy[core.ConfigMap]):
     docs = DOCS
 
     def validate(self, errors: FieldErrors, obj: core.ConfigMap) -> None:
+        # The keys must be valid as file names, and the values may have BYTES_MAX (1 MiB) in total.
         check_keys(errors, "data", obj.data)
         check_keys(errors, "binaryData", obj.binaryData)
         for key in obj.data:
@@ -46,12 +47,14 @@ class ConfigMapStrategy(Strategy[core.ConfigMap]):
 
     def validate_update(self, errors: FieldErrors, new: core.ConfigMap, old: core.ConfigMap) -> None:
         changed = {"data": new.data != old.data, "binaryData": new.binaryData != old.binaryData}
+        # If `old` has `immutable: true`, this refuses a change of either field, or of `immutable` itself.
         check_immutable(errors, new, old, changed)
 
     def table_row(self, obj: core.ConfigMap, now_ns: int) -> list[str]:
         return [obj.metadata.name, str(len(obj.data) + len(obj.binaryData)), age(obj.metadata, now_ns)]
 
     def describe(self, out: Description, obj: core.ConfigMap, related: Sequence[ApiObject]) -> None:
+        """Writes the text of the `describe` command. A ConfigMap asks for no `related` objects."""
         out.metadata(obj.metadata)
         out.title("Data")
         for key in sorted(obj.data):
@@ -66,4 +69,5 @@ class ConfigMapStrategy(Strategy[core.ConfigMap]):
         out.line("")
 
 
+# The API server imports a kind's module when it is first needed, and reads this name.
 STRATEGY = ConfigMapStrategy()

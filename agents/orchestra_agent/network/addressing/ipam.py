@@ -1,10 +1,12 @@
 """IP address management: allocates the addresses of a node's pods from the node's pod CIDRs.
 
 Each pod gets a pod number, which is the offset of its address in the node's CIDR, and is the same in both IP
-families. A pod's primary address is its address in the cluster's first IP family.
+families. A pod's primary address is its address in the cluster's first IP family. A `NetworkLayout` describes
+the node's network: its `families` have the node's CIDRs, and `pod_numbers` is the range of usable numbers.
 
-The pool is kept only in memory, so no address can leak. Each pod's addresses are stored with the pod, in the
-agent's checkpoint and in the pod's status, and `pods/sandboxes` reserves them again after the agent restarts.
+The pool is kept only in the memory of the agent (the node daemon, like the kubelet), so no address can leak.
+Each pod's addresses are stored with the pod, on the node's disk and in the pod's status. After the agent
+restarts, the code that sets up pod sandboxes reserves them again.
 """
 
 from collections.abc import Collection, Sequence

@@ -1,8 +1,8 @@
 """The TCP connections from a master to webhooks and aggregated servers, which `pools.py` keeps for reuse.
 
 A master is a control plane server. `dial` connects directly. A connection to a pod is instead a tunnel
-through its node's agent (Orchestra's kubelet), which the leading master relays. `BackgroundConnection` keeps
-either type open beyond the request that created it.
+through its node's agent (Orchestra's kubelet). The leader, the master to which the agents are connected,
+relays it. `BackgroundConnection` keeps either type open beyond the request that created it.
 """
 
 import asyncio
@@ -27,7 +27,8 @@ Connector = AbstractAsyncContextManager[ByteStream]
 class BackgroundConnection:
     """A `ByteStream` with its own reading task, so that it notices a disconnect even while it is idle.
 
-    It fails when `leader_changed` returns, because the previous leader may never close a tunnel.
+    It fails when `leader_changed` returns, because the previous leader may never close a tunnel. That
+    argument is None for a direct connection.
     """
 
     def __init__(self, connector: Connector, leader_changed: Callable[[], Awaitable[None]] | None) -> None:
@@ -83,6 +84,7 @@ class BackgroundConnection:
         # The API caller of this task is the master itself, and not a user.
         CALLER.set(MasterCaller())
         try:
+            # `first_of` runs its arguments as tasks until one of them ends, and cancels the others.
             if leader_changed is None:
                 await first_of(self._receive(connector))
             else:
@@ -102,6 +104,7 @@ class BackgroundConnection:
 async def _fail_after(leader_changed: Callable[[], Awaitable[None]]) -> None:
     with suppress(StoreUnavailable):
         await leader_changed()
+    # `not_done` tells the caller that the request has had no effect, so that it may be sent again.
     raise Unavailable("the leading master has changed", not_done=True)
 
 
@@ -140,6 +143,8 @@ async def dial(host: str, port: int) -> AsyncIterator[ByteStream]:
         unused.close()
 
     attempts = [partial(connect, str(socket_address[0])) for *_, socket_address in address_infos]
+    # The attempts start at short intervals, and an OSError counts as a failed one. `discard` closes the
+    # further connections that succeed.
     _, connection = await first_to_succeed(attempts, (OSError,), discard)
     with closing(connection):
         yield connection

@@ -1,7 +1,10 @@
 """Decides which resources are encrypted at rest: Secrets, and those added by `orchestra cluster encrypt`.
 
-The added resources are listed in the Trust record, which is the cluster's stored security configuration.
-`encrypted_store.py` encrypts the values under the key prefixes that this module computes. It does no I/O.
+The added resources are listed in the Trust record, which is the cluster's stored security configuration. A
+resource is named as PLURAL.GROUP, such as `deployments.apps`, and that is also a kind's `resource`.
+
+Objects are kept in an etcd-like key-value store, where all keys of a kind begin with its `prefix`. This
+module computes the prefixes under which `encrypted_store.py` encrypts the values, and does no I/O itself.
 """
 
 from collections.abc import Iterable

@@ -1,8 +1,12 @@
 """Allocates node ports to Services, for the admission plugin `ServiceAllocation`.
 
-An allocated port is a store key, `/registry/ranges/nodeports/<port>`, whose value names the Service. The
-allocator writes nothing itself. It returns "reservations", which create and delete these keys in the
-transaction that writes the Service.
+An allocated port is a key, `/registry/ranges/nodeports/<port>`, in the cluster's key-value store, which has
+etcd's operations. Its value names the Service. The allocator writes nothing itself. It returns a
+`ReservationSet`: the keys to create and the operations that delete keys, which become part of the transaction
+that writes the Service.
+
+A `Reservation` has a key, a value, and optionally a function that builds the user's error if the key is
+taken. Without that function, the write is retried with another port.
 """
 
 import random
@@ -50,6 +54,7 @@ def _node_ports_of(service: core.Service | None) -> dict[int, str]:
     found: dict[int, str] = {}
     for index, port in enumerate(service.spec.ports):
         found.setdefault(port.nodePort, f"spec.ports[{index}].nodePort")
+    # A LoadBalancer with externalTrafficPolicy: Local also has a node port for health checks.
     if has_health_check(service.spec):
         found.setdefault(service.spec.healthCheckNodePort, "spec.healthCheckNodePort")
     # 0 stands for a field without a node port.
@@ -94,7 +99,7 @@ def release_node_ports(old: core.Service, new: core.Service | None = None) -> li
 
 
 class NodePortAllocator:
-    """Allocates node ports."""
+    """Allocates node ports. `store` is the key-value store, wrapped so that each call has a deadline."""
 
     def __init__(self, store: GuardedStore, rng: random.Random) -> None:
         self._store = store

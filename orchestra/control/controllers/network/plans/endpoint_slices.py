@@ -1,11 +1,13 @@
 """Computes the writes that bring a Service's EndpointSlices up to date, with as few writes as possible.
 
 These are pure functions, which the controller in `network.endpoint_slices` calls. Functions that return
-`Steps` are generators that yield regularly, so that a large Service does not block the event loop.
+`Steps` are generators that yield regularly, so that a large Service does not block the event loop. `finish`
+runs such a generator to its end, and returns its result.
 
 All endpoints of a slice have the same IP family and ports, which together are called the slice's *group*. A
 pod that shares its node's network may be assigned other host ports than it declares, so most slices of such
-pods hold a single pod.
+pods hold a single pod. The node reports the assigned ports in the `ports` of each container's status, a field
+that Kubernetes does not have.
 
 Source: Kubernetes' pkg/controller/endpointslice and staging/src/k8s.io/endpointslice.
 """
@@ -47,14 +49,17 @@ class EndpointsObserved:
     # Whether the Service selects a workload that is scaled to zero when idle (docs/scale-to-zero.md). Its
     # slices then get an annotation that makes the nodes hold connections until a pod is ready.
     may_scale_to_zero: bool = False
-    # The uids of that workload's pods that must get no new connection, even if they are ready.
+    # The uids of that workload's pods that must get no new connection, even if they are ready, because the
+    # workload is idle and about to be scaled to zero.
     withdrawn: Set[str] = frozenset()
-    # The names of lost nodes whose pods count as not ready, regardless of the pods' statuses.
+    # The names of nodes that have lost their connection to the control plane, many at once. Their pods count
+    # as not ready before the pods' statuses show it.
     cut_off_nodes: Container[str] = ()
     # For an incremental plan, the uids of the pods that have changed. The slices are up to date for all other
     # pods, and `pods` has only the changed ones. None for a full plan.
     changed: Container[str] | None = None
-    # The millicores of each zone, for a Service with topology aware routing, which always gets a full plan.
+    # The allocatable CPU of each zone's nodes, in millicores. It is set for a Service with topology aware
+    # routing, which always gets a full plan.
     zone_cpus: Mapping[str, int] | None = None
 
 
@@ -315,6 +320,7 @@ def _declared_ports(pod: core.Pod) -> dict[tuple[str, str | int], int]:
     """Maps (protocol, port name or number) to the port that reaches it. The first declaration wins."""
     host_ports = _host_ports(pod)
     ports: dict[tuple[str, str | int], int] = {}
+    # These are the regular containers and the sidecars.
     for container in long_running_containers(pod.spec):
         for declared in container.ports:
             protocol = declared.protocol or "TCP"
