@@ -49,8 +49,8 @@ class EndpointsObserved:
     # Whether the Service selects a workload that is scaled to zero when idle (docs/scale-to-zero.md). Its
     # slices then get an annotation that makes the nodes hold connections until a pod is ready.
     may_scale_to_zero: bool = False
-    # The uids of that workload's pods that must get no new connection, even if they are ready, because the
-    # workload is idle and about to be scaled to zero.
+    # The uids of that workload's pods that must get no new connection, even if they are ready, because they
+    # are stopping or soon will be, for example when the idle workload is about to be scaled to zero.
     withdrawn: Set[str] = frozenset()
     # The names of nodes that have lost their connection to the control plane, many at once. Their pods count
     # as not ready before the pods' statuses show it.
