@@ -1,13 +1,20 @@
 """Evaluates NetworkPolicies for `orchestra can-reach`, and explains the result as text or as JSON data.
 
-A `Path` is one possible connection from the source to the destination, and a `TrafficEndpoint` is one of its
-two network peers, such as a pod or a node. `PolicyEvaluator` evaluates the policies. It returns a
-`SideVerdict` for each direction (egress at the source, ingress at the destination), whose `best_rule`
-describes the rule that allows the connection, or else the rule that comes nearest to allowing it.
+A `Path` is one possible connection from a group of equivalent sources to a group of equivalent targets. A
+`TrafficEndpoint` is the source or the destination of a connection. Its `Role` says whether it is a pod, a
+node's ingress proxy, a node's DNS server, anything else on a node, or an address outside the cluster.
+
+`PolicyEvaluator` returns a `SideVerdict` for each direction (egress at the source, ingress at the
+destination). Its `policies` are those that isolate the pod, and its `best_rule` is a `RuleMatch` for the rule
+that allows the connection, or else the rule that comes nearest to allowing it. A "peer" is an entry of a
+rule's `from` or `to`. A RuleMatch has the rule's closest `peer`, how well that matches (`fit`), and whether
+the rule allows the port (`has_port`).
 
 Nodes translate addresses, so a path has its connection twice: `leaving` as the egress policies see it, and
 `arriving` as the ingress policies see it. The `end` of a path's target is its TrafficEndpoint, and the
 `entry` is the node and port that the client dials, for a node port or a hostPort.
+
+`cluster` holds the objects that the command has read, and its `note` adds a sentence to the report.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -66,7 +73,7 @@ class ConnectionGroup:
     port: int
     # Describes the Service, node port or address translation on the way, or is "" for a direct connection.
     route: str
-    # The names of the peers, as ordered sets.
+    # The names of the sources and of the destinations, as ordered sets.
     sources: dict[str, None] = field(default_factory=dict)
     destinations: dict[str, None] = field(default_factory=dict)
     # The IP versions: 4, 6 or both.
@@ -83,6 +90,8 @@ class ConnectionGroup:
 
 def evaluate_paths(cluster: ReachabilityReader, paths: Iterable[Path]) -> list[ConnectionGroup]:
     """Evaluates the paths and groups them by their verdicts. Dropped connections come first."""
+    # `api_servers` has the masters' addresses and ports. An egress rule that allows port 443 or 6443 at such
+    # an address also allows that master's real port.
     evaluator = PolicyEvaluator(
         cluster.policies, pods=(), namespaces=cluster.namespaces, api_servers=cluster.api_servers
     )
@@ -222,7 +231,7 @@ def _explain_direction(
     cluster: ReachabilityReader, direction: str, side: SideVerdict, connection: PolicyConnection
 ) -> DirectionVerdict:
     """Explains the verdict of one direction, which is "egress" or "ingress"."""
-    # `pod` is the peer whose policies apply, and `other` is the peer that their rules must match.
+    # `pod` is the endpoint whose policies apply, and `other` is the endpoint that their rules must match.
     ends = connection.source, connection.destination
     pod, other = ends if direction == "egress" else ends[::-1]
     pod_role = "source" if direction == "egress" else "destination"
@@ -262,6 +271,7 @@ def _explain_direction(
             f"but {miss}" for miss in _mismatches(cluster, side.best_rule, direction, other, connection)
         ]
     node = cluster.nodes.get(pod.node)
+    # This is why the node cannot enforce NetworkPolicies, or "" if it can.
     why = why_no_policies(node) if node is not None else ""
     if why:
         return DirectionVerdict(
@@ -281,7 +291,10 @@ def _peers(side: SideVerdict, direction: str) -> Iterator[networking.NetworkPoli
 
 
 def _needs_labels(side: SideVerdict, direction: str) -> bool:
-    """Whether a verdict may depend on labels of the peer's namespace other than the label with its name."""
+    """Whether a verdict may depend on labels of the other endpoint's namespace.
+
+    NAME_LABEL (kubernetes.io/metadata.name) does not count, because its value is the namespace's name.
+    """
     peers = [side.best_rule.peer] if side.best_rule is not None and side.passes else _peers(side, direction)
     selectors = (selector_from(peer.namespaceSelector) for peer in peers if peer is not None)
     return any(each.key != NAME_LABEL for selector in selectors for each in selector.requirements)

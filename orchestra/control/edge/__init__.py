@@ -1,4 +1,6 @@
-"""The "edge": the leader's side of HTTP routing, from Ingresses and the Gateway API to the nodes' proxies.
+"""The "edge": the control plane's side of HTTP routing, for Ingresses and the Gateway API.
+
+It runs on the leader (the master that runs the controllers), and configures the reverse proxies on the nodes.
 
 There is a subpackage for each of `ingress`, `gateways` and `certificates`. `loader` imports a subpackage when
 the cluster first has an object for it, and runs its `controllers` module. The controllers put the routes that

@@ -57,6 +57,7 @@ class View(Generic[_StoredT, _ServedT]):
 class Resource:
     """One served form of a stored kind: a resource in one version of one API group.
 
+    stored: the `Kind`, which describes the objects as the store has them.
     view: None if the kind is served as it is stored. Otherwise a View, or the name of its module in
     `orchestra.objects.views`, which is imported at first use.
     """
@@ -93,6 +94,7 @@ class Resource:
         self.short_names = short_names or stored.short_names
         self.categories = categories or stored.categories
         self.verbs = stored.verbs
+        # Whether the kind has the subresource scale.
         self.scalable = stored.scalable
 
     def __repr__(self) -> str:

@@ -1,7 +1,8 @@
 """Lists the registries to ask for an image, and the credentials for each, in the order in which to try them.
 
-`jobs.py` calls it for each pull. An image name without a host is first looked up in the built-in registry of
-the masters. Mirrors and the node's own credentials come from the node's registries file.
+`jobs.py` calls it for each pull. A `Reference` is a parsed image name. One without a host is first looked up
+in the built-in registry of the masters. Mirrors and the node's own credentials come from the node's
+"registries file", which has the format of k3s's registries.yaml.
 """
 
 from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
@@ -40,6 +41,7 @@ class PullSource(NamedTuple):
             if login := self.endpoints[0].login:
                 return f"{error} (as {login.username!r} of {'a pull secret' if self.secret else 'the node'})"
             return f"{error} (without credentials; a private image needs imagePullSecrets)"
+        # These two are phrases in error messages: the server speaks no TLS, or its certificate is untrusted.
         if causes.NO_TLS in str(error) and len(self.endpoints) == 1:
             return f"{error} (give it an http:// endpoint in the node's registries file)"
         if causes.UNTRUSTED in str(error):
@@ -91,10 +93,12 @@ def registry_sources(
             logins[place.endpoints[0].login] = ""
         for login, secret in logins.items():
             yield source(login, secret)
-        # This may run a Docker credential helper, so it happens only after the logins above have failed.
+        # Saved logins are those of Docker's config.json and credential helpers. This may run such a helper,
+        # so it happens only after the logins above have failed.
         for login in dict.fromkeys(await saved_logins(place.host, place.repository, problems.append)):
             if login not in logins:
                 yield source(login)
         yield source(None)
 
+    # `places` yields the mirrors of the image's registry, and then the registry itself.
     return map(sources_at, load_registries(registries).places(reference))

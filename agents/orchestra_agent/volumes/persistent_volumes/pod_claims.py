@@ -2,7 +2,7 @@
 
 `pod_volumes.py` calls it. The pod's directory has only a symlink to each such volume, so that removing the
 directory removes no data. The *catalog* is the agent's cache of the claims and PersistentVolumes from the
-master (the control plane), and also tracks which pods use each volume.
+master (the control plane), and also tracks each volume's *users*: the uids of the pods that use it.
 
 The *spawner* is the node's container runtime, a separate process. NFS exports and block devices are mounted
 in its mount namespace, which the agent sees through the path prefix `spawner_root`.
@@ -46,13 +46,15 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
     title = f'persistentvolumeclaim "{name}"'
     if claim is None:
         raise VolumeFailure(f"{title} not found")
+    # The claim has the name for one of the pod's ephemeral volumes, but the pod does not own it.
     if volumes.is_foreign_ephemeral_claim(claim, pod):
         raise VolumeFailure(f"{title} was not created for this pod")
     volume = catalog.volume_of(pod.metadata.namespace, name)
     if volume is None:
         raise VolumeFailure(f"{title} is not bound")
     # After the cluster was restored from a backup, the master may list an older version of the volume than
-    # this node knows, or a volume that the node has erased. A volume is held during a move, for example.
+    # this node knows, or a volume that the node has erased. A volume is "held" while no pod may start with
+    # it, for example during its move to another node.
     if catalog.is_outdated(volume.metadata.name):
         raise VolumeFailure(OUTDATED_MESSAGE)
     if why := volumes.why_held(volume) or catalog.why_erased(volume.metadata.name):
@@ -68,6 +70,7 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
             raise VolumeFailure(f"the data of {title} is on node {volumes.node_of(volume)}")
         # The annotation is set once this node has created the volume's folder.
         if volumes.PROVIDED not in volume.metadata.annotations:
+            # `failures` has the errors that keep this node from creating or erasing a volume's folder.
             why = catalog.failures.get(volume.metadata.name, "")
             raise VolumeFailure(why) if why else NotKnownYet(f"the folder of {title} is being made")
     return volume
@@ -142,6 +145,7 @@ class PersistentVolumes:
             from orchestra_agent.volumes.files.ownership import apply_fs_group
 
             on_root_mismatch = self._pod.spec.securityContext.fsGroupChangePolicy == "OnRootMismatch"
+            # `mounts` is the folder below which the pod's NFS exports and block devices are mounted.
             prefix = self._spawner_root if path.parent == self._directory.mounts(self._pod) else ""
             apply_fs_group(Path(f"{prefix}{path}"), group, skip_if_top_matches=on_root_mismatch)
         link = self._directory.link(pod_volume.name)
@@ -153,10 +157,12 @@ class PersistentVolumes:
         """Returns the volume's directory or block device. It first mounts the volume if that is needed."""
         source = volume.spec.persistentVolumeSource
         if volumes.is_provisioned(volume):
+            # `existing_data` returns the volume's data folder, and raises VolumeFailure if that is gone.
             return self._visible(existing_data(self._directory.data_dir, volume))
         if source.HasField("nfs"):
             return self._mount(volume, name)
         if source.HasField("hostPath"):
+            # This also creates the path, if the hostPath's type allows that.
             path = provide_host_path(source.hostPath)
         elif source.HasField("local"):
             path = Path("/", source.local.path)

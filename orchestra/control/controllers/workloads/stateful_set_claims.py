@@ -3,7 +3,9 @@
 It creates a pod's claims from the volumeClaimTemplates, and gives each claim the owner references that the
 persistentVolumeClaimRetentionPolicy asks for. The decisions are made in `plans/stateful_set_claims.py`.
 
-A claim is named TEMPLATE-STATEFULSET-ORDINAL. Its *stem* is its namespace and its name without the ordinal.
+A claim (a `VolumeClaim`) is named TEMPLATE-STATEFULSET-ORDINAL. Its *stem* is its namespace and its name
+without the ordinal. `claim_name` joins a template's name and a second name with a hyphen, and `split_ordinal`
+splits a name such as `db-2` into `db` and 2.
 """
 
 from collections.abc import Collection, Iterable
@@ -47,6 +49,7 @@ class StatefulSetClaims:
         self, context: ControllerContext, queue: WorkQueue[Key], writes: OwnWrites[Key], recorder: Recorder
     ) -> None:
         self._queue = queue
+        # Performs writes and remembers them, so that the next reconcile can wait until the caches show them.
         self._writes = writes
         self._recorder = recorder
         self._sets = context.informers.of(STATEFUL_SET)
@@ -68,7 +71,10 @@ class StatefulSetClaims:
                 self._queue.add(key_of(owner))
 
     def blocking_claim(self, owner: apps.StatefulSet, pod_name: str) -> str:
-        """Returns the name of an old claim that must be deleted before the pod is created, or "" if none."""
+        """Returns the name of an old claim that must be deleted before the pod is created, or "" if none.
+
+        Such a claim is being deleted, or is owned by an earlier pod or StatefulSet of the same name.
+        """
         for template in owner.spec.volumeClaimTemplates:
             claim = self._claims.get(owner.metadata.namespace, claim_name(template, pod_name))
             if claim is not None and is_about_to_be_deleted(owner, claim):
@@ -76,7 +82,7 @@ class StatefulSetClaims:
         return ""
 
     def is_tied_to_node(self, owner: apps.StatefulSet, pod: core.Pod) -> bool:
-        """Whether a claim ties a new pod to one node. For a missing claim, its template is checked."""
+        """Whether a claim's data is or will be on one node only. A missing claim's template is checked."""
         templates = {claim_name(each, pod.metadata.name): each for each in owner.spec.volumeClaimTemplates}
         names = [volume.volumeSource.persistentVolumeClaim.claimName for volume in pod.spec.volumes]
         claims = [self._claims.get(pod.metadata.namespace, name) or templates.get(name) for name in names]
@@ -108,11 +114,13 @@ class StatefulSetClaims:
     ) -> None:
         """Updates the claims' owner references according to the retention policy.
 
-        Call this before performing `actions`, which may remove a claim's pod. `waiting` has the ordinals of
-        the pods that an OrderedReady StatefulSet has not reached yet, because an earlier pod is unavailable.
+        Call this before performing `actions`, the planned changes to the pods, which may remove a claim's
+        pod. `waiting` has the ordinals of the pods that an OrderedReady StatefulSet has not reached yet,
+        because an earlier pod is unavailable.
 
         Raises: Conflict when a claim has changed.
         """
+        # `owned` has the pods that the StatefulSet controls after the planned adoptions and releases.
         pods = {split_ordinal(pod.metadata.name)[1]: pod for pod in actions.ownership.owned}
         for claim in [each for stem in _stems_of_set(owner) for each in self._claims.by_index(_STEM, stem)]:
             ordinal = split_ordinal(claim.metadata.name)[1]
@@ -147,6 +155,7 @@ class StatefulSetClaims:
         del changed.metadata.ownerReferences[:]
         changed.metadata.ownerReferences.extend(owners)
         try:
+            # The result is None if the claim is gone, or a precondition of the write has failed.
             if await unless_gone(self._writes.update(key_of(owner), changed)) is None:
                 return
         except ApiError as error:

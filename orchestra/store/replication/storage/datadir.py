@@ -2,17 +2,18 @@
 
     lock  identity.json  wal/<first record>.wal …  snapshots/<index>.snapshot …
 
-The identity file is written last, so a directory whose creation was interrupted is created again. The
-"machine", the key-value state machine, is restored from the newest snapshot, which also has the applied
-index. Later entries are in the "journal", Raft's log in `wal/`. They are applied once they are known to be
-committed.
+The identity file has the cluster's id and the member's id and name. It is written last, so a directory whose
+creation was interrupted is created again. The "machine", the key-value state machine, is restored from the
+newest snapshot, which also has the applied index. Later entries are in the "journal", Raft's log in `wal/`.
+They are applied once they are known to be committed.
 
 A snapshot file has a header and the machine's data in chunks. The header is the "mark": the index and term of
 the last entry that the snapshot includes, and the members at that point.
 
 The second argument of the error `Damaged` is the offset in the file. It is always 0 here.
 
-A running member and `backups/` call this module. All functions block: call them on an I/O thread.
+A running member and the code for backups call this module. All file access goes through a `Disk`, an
+interface to the file system. All functions block: call them on an I/O thread.
 """
 
 from collections.abc import Iterator
@@ -184,6 +185,7 @@ class DataDirectory:
         snapshot may be sent again.
         """
         try:
+            # Completes and syncs the file, still under its temporary name.
             writer.seal()
             found, machine = read_machine(writer.chunks(), self.snapshots.path(mark.index), old_keys=old_keys)
             if found != mark:

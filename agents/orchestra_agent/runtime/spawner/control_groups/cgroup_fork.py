@@ -33,7 +33,7 @@ def fork_into(group: str) -> int:
 def can_fork_into(group: str) -> bool:
     """Tests whether `fork_into` works, by forking a child that exits at once.
 
-    Some kernels kill a process that starts beside a cgroup that was killed (through its file cgroup.kill).
+    Some kernels kill such a child if a neighboring cgroup was killed earlier (through its file cgroup.kill).
     """
     # The test uses a child cgroup, because a cgroup whose children have controllers cannot have processes.
     trial = f"{group}/trial"
