@@ -34,6 +34,7 @@ class DaemonConfiguration(Generic[T]):
     ) -> None:
         self._sources = sources
         self._settings_of = settings_of
+        # "v" is the flag -v, the log level.
         self._reloadable = {"v", *reloadable}
         self._effective = sources.read()
         # The logger's verbosity 1 includes info messages, which a daemon logs even with -v 0.
@@ -48,8 +49,11 @@ class DaemonConfiguration(Generic[T]):
         return self._effective.options
 
     def _settings(self, merged: MergedFlags) -> T:
+        # `origins` says for each flag that is set where its value came from. `annotating_errors` adds that to
+        # an error that mentions the flag.
         with merged.annotating_errors():
-            # A copy, because the conversion may fill in further options from a join token.
+            # A copy, because the conversion may fill in further options from a join token (the token with
+            # which a machine joins a cluster).
             return self._settings_of(copy.copy(merged.options), set(merged.origins))
 
     async def reload(self) -> None:

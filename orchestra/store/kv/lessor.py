@@ -53,6 +53,7 @@ class Lessor:
         self._checkpointing: set[int] = set()
         now_ns = clock.monotonic_ns()
         for lease in machine.leases.values():
+            # The field `lease` of a record is the lease's id.
             self._deadlines.start(lease.lease, lease.remaining_seconds, now_ns + grace_ns)
 
     def granted(self, lease: Lease) -> None:

@@ -1,7 +1,7 @@
 """Delays the shutdown of a pod until it has begun to respond on each TCP connection that it has received.
 
 A server that closes its listening socket on SIGTERM resets the connections that it has not accepted yet. So
-`pods/sandboxes` waits here after the pod has been removed from its Services, and before it sends SIGTERM.
+the agent waits here after the pod has been removed from its Services, and before it sends SIGTERM.
 
 Source: sock_diag(7), struct tcp_info in linux/tcp.h.
 """
@@ -61,6 +61,7 @@ def _unanswered(diagnostics: Netlink, ports: Collection[int] | None) -> set[byte
             if body[1] == _LISTEN:
                 listening_ports.add(port)
                 continue
+            # The netlink attributes follow struct inet_diag_msg.
             tcp_info = decode_attributes(body, _MESSAGE_BYTES).get(_INET_DIAG_INFO, b"")
             if not any(tcp_info[_DATA_SEGMENTS_SENT]):
                 without_data.append((port, body[_CONNECTION_ID]))

@@ -1,8 +1,13 @@
-"""Carries the HTTP routes of Ingresses and Gateways to the agents, and their proxies' status reports back.
+"""Carries the HTTP routes of Ingresses and Gateways to the agents, and reports on them back.
 
-`control/edge` translates these objects into one *model* of routes, which it splits into *pieces* that can be
-updated separately. This feed handles pieces and reports only as encoded bytes, so that a master without
-routes never imports `control/edge`. `hub.AgentHub` owns the feed, and `control/edge` sets its callbacks.
+It runs on the leader (the master that runs the controllers). The agents configure their nodes' reverse
+proxies with the routes, and send each proxy's status as a ProxyReport. A *session* is one agent's connection,
+and begins with a *snapshot*: the complete state that the agent needs.
+
+`control/edge` translates the objects into one *model* of routes, which it splits into *pieces* that can be
+updated separately. `RouteFeed` handles pieces and reports only as encoded bytes, so that a master without
+routes never imports `control/edge`. The server of the sessions owns it, and `control/edge` sets its
+callbacks.
 """
 
 import asyncio

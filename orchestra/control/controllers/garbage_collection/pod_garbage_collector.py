@@ -2,9 +2,12 @@
 
 An agent is Orchestra's kubelet. `plans/pod_garbage_collector.py` has the rules.
 
-A *fenced* pod must never run twice at once, so it stays in the store until it has certainly stopped. Most
-fenced pods are killed by their agent when the node's lease expires, and can be removed after that. A *pinned*
-pod is a fenced pod whose termination only its agent can confirm.
+A *fenced* pod, such as one of a StatefulSet, must never run twice at once, so it stays in the store until it
+has certainly stopped. Most fenced pods are killed by their agent when the node's lease expires, and can be
+removed after that. A *pinned* pod is a fenced pod whose termination only its agent can confirm.
+
+`delete_options` makes a pod's uid the precondition of a delete, and `unless_gone` ignores that a write fails
+because the pod is gone or replaced.
 """
 
 from functools import partial
@@ -107,6 +110,7 @@ class PodGarbageCollector:
         reason = garbage_reason(pod, await self._node_exists(pod.spec.nodeName))
         if reason is None:
             return DONE
+        # A new pod is kept for a while, because its manifest may name a node that is just joining.
         if (left_ns := waits_for_node_until_ns(pod) - self._clock.wall_ns()) > 0:
             why = f"The pod is deleted after {UNKNOWN_NODE_SECONDS} s unless its node joins: {reason}"
             self._recorder.record(pod, "Warning", "NodeNotFound", why)
@@ -123,6 +127,8 @@ class PodGarbageCollector:
             await unless_gone(self._objects.delete(POD, *key_of(pod), delete_options(pod)))
         elif not is_pinned(pod) and self._pods.get(*key_of(pod)) is not None:
             now_ns = self._clock.monotonic_ns()
+            # `lease_ns` is the longest lease that an agent may hold. `safe_after_ns` adds margins for clock
+            # drift and for killing the pod.
             lease_over_ns = now_ns + safe_after_ns(self._context.lease_ns)
             safe_ns = self._safe_at_ns.setdefault(pod.metadata.uid, lease_over_ns)
             if now_ns < safe_ns:
@@ -147,5 +153,6 @@ class PodGarbageCollector:
         log.info("removing pod", pod=f"{namespace}/{name}", why=reason)
         if pod.spec.nodeName and not is_finished(pod):
             self._recorder.record(pod, "Warning", "DeletionByPodGC", f"The pod is deleted: {reason}")
+        # If a Job has yet to count the pod, this sets the condition DisruptionTarget for its failure policy.
         await mark_job_pod_disrupted(self._objects, pod, "DeletionByPodGC", reason)
         await unless_gone(self._objects.delete(POD, namespace, name, options))

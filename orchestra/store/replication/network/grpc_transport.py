@@ -2,7 +2,8 @@
 
 Each member opens a stream to every other member (a "link"), and sends only on the streams that it opened. It
 receives on the streams that its peers open to its server. The master creates the transport, and passes it to
-its `Member`. An "incarnation" is a random id for one run of a member's process.
+its `Member`, the object that runs Raft. The "membership" is the list of members and their addresses in the
+Raft log. An "incarnation" is a random id for one run of a member's process.
 """
 
 import asyncio
@@ -19,7 +20,7 @@ from orchestra.store.replication.network.peer_link import LinkIdentity, PeerLink
 from orchestra.store.replication.network.server import PeerCallbacks, PeersServer
 from orchestra.store.replication.network.transport import LinkCallback, ReceiveCallback
 
-# Limits the links to peers that have connected to this member but are not in its configuration.
+# Limits the links to peers that have connected to this member but are not in its membership.
 UNLISTED_PEERS_MAX = 16
 
 log = get_logger("peers")
@@ -30,7 +31,7 @@ def _empty_hello() -> pb.HelloResponse:
 
 
 class GrpcTransport:
-    """Implements PeerTransport. Peers are identified by their member ids.
+    """Sends and receives a member's Raft messages. Peers are identified by their member ids.
 
     Call `listen` first. Messages flow once the master has called `identify`, after opening the data
     directory, and the member has called `start`. These two may come in either order.
@@ -93,7 +94,7 @@ class GrpcTransport:
         self._start_if_ready()
 
     def start(self, receive: ReceiveCallback, lost: LinkCallback, restored: LinkCallback) -> None:
-        """Starts the links. `PeerTransport.start` describes the three callbacks."""
+        """Starts the links. The callbacks are for received messages, a lost link, and a restored link."""
         self._callbacks = receive, lost, restored
         self._start_if_ready()
 
@@ -111,11 +112,13 @@ class GrpcTransport:
                 link.send(message)
 
     def report_on_time(self, term: int, leader: int) -> None:
-        """Records that the event loop is on time. If the next call is late, threads report to peers as busy.
+        """Records that the event loop is not overloaded. Call it regularly.
 
-        A leader reports to all peers, and a follower to its leader; see `busy_notifier.py`. `leader` is 0 if
-        there is none.
+        If the next call is late, a thread tells the peers that this member is busy but alive, which prevents
+        needless elections (see `busy_notifier.py`). A leader tells all peers, and a follower its leader.
+        `leader` is 0 if there is none.
         """
+        # A link that gets the term 0 tells its peer nothing.
         leads = self._identity is not None and leader == self._identity.member
         for peer, link in self._links.items():
             link.report_on_time(term if leads or peer == leader else 0)
