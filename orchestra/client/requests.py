@@ -1,7 +1,12 @@
 """Converts the kinds and objects that callers pass to `Client` to the fields of gRPC requests, and back.
 
 Requests and responses carry an object in an envelope: the message `api.Object`, which has a `oneof` with a
-field for each built-in kind, and the field `custom` for custom resources.
+field for each built-in kind, and the field `custom` for custom resources. `wrap` and `unwrap` put a built-in
+object into an envelope and take it out. `to_message` and `from_message` convert a custom resource to and from
+the message in the field `custom`.
+
+Callers pass a custom resource as a manifest (a dictionary), or as a `ParsedObject`, which has its metadata as
+a protobuf message and its other fields as JSON. A `CustomKind` is one served version of a custom kind.
 """
 
 from collections.abc import Mapping
@@ -18,8 +23,8 @@ from orchestra.pb import api_v1_pb2 as api
 def kind_fields(kind: Kind | str) -> dict[str, Any]:
     """Returns the request field that identifies a kind, as keyword arguments.
 
-    A built-in kind is resolved here to its number. A name with a domain, such as `widgets.example.com`, is
-    sent as it is, for the server to resolve. Raises: NotFound.
+    A built-in kind is resolved here to its number in the enum `api.Kind`. A custom kind is sent by its name
+    with a domain, such as `widgets.example.com`, for the server to resolve. Raises: NotFound.
     """
     if isinstance(kind, CustomKind):
         return {"resource": kind.served.resource}

@@ -2,6 +2,10 @@
 
 A subcommand passes `change_all` a function that modifies one object in place. `change_all` gets the objects,
 calls that function, and sends the differences to the server as patches.
+
+A `Session` is one run of a command: its flags' values (`options`), its arguments and its API client. A
+`ChangePrinter` prints a line for each change, or with -o the changed objects when `finish` is called.
+`FoundObjects` has the objects that were found, and the `failures` to report at the end.
 """
 
 from collections.abc import Callable, Sequence
@@ -39,11 +43,13 @@ FLAGS = (
         "Change only the manifests of -f, to print them with -o. The cluster is not changed.",
         type="bool",
     ),
+    # The flag --show-managed-fields.
     MANAGED_FIELDS,
     OUTPUT,
     RECURSIVE,
     SELECTOR,
 )
+# "c" is the short form, -c.
 CONTAINERS = Flag("containers", "The name of the containers to change; * matches any text.", "c", default="*")
 TARGETS_USAGE = "(-f FILE | TYPE NAME | TYPE/NAME)"
 
@@ -125,5 +131,6 @@ async def _change(
     if patch and not changes.is_client_dry_run:
         if version := getattr(session.options, "resource_version", ""):
             patch["metadata"] = {"resourceVersion": version}
+        # `target_of` returns the object's kind, namespace and name.
         obj = await session.client.patch(*target_of(obj), patch, dry_run=changes.is_server_dry_run)
     changes.report(obj, action if patch else "unchanged")

@@ -1,7 +1,7 @@
 """The message of the Event that reports packets which NetworkPolicies have dropped.
 
-A node's agent writes the message, but knows only the IP address of the remote side. The leading master then
-adds the name of the pod or node that has this address.
+A node's agent writes the message, but knows only the IP address of the remote side. The master then adds the
+name of the pod or node that has this address.
 """
 
 from collections.abc import Callable, Sequence
@@ -14,7 +14,8 @@ from orchestra.objects.traffic.peers import DNS_PORT, Role, TrafficEndpoint
 DROPPED: Final = "PolicyDropped"
 _NAMES_SHOWN: Final = 3
 _PROTOCOLS: Final = {1: "ICMP", 6: "TCP", 17: "UDP", 58: "ICMPv6", 132: "SCTP"}
-# Finds the direction (group 1) and the remote IP address (group 2) in a result of `drop_message`.
+# Finds the direction (group 1) and the remote IP address (group 2) in a result of `drop_message`. It is
+# compiled at its first use.
 _PEER: Final = lazy_pattern(r"(?<=^Dropped packets )(from|to) ([0-9a-f.:]{2,45})(?=,)")
 
 
@@ -51,6 +52,7 @@ def with_peer_name(message: str, endpoint_at: Callable[[str], TrafficEndpoint | 
     if endpoint.role is Role.POD:
         name = f"pod {endpoint.namespace}/{endpoint.name}"
     elif endpoint.role is Role.PROXY and found[1] == "from":
+        # The address is that of a node's reverse proxy for Ingresses.
         name = f"the proxy of {name}"
     elif found[1] == "to" and message.startswith(f", port {DNS_PORT}/", found.end()):
         name = f"the DNS server of {name}"

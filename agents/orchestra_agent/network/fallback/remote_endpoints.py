@@ -1,8 +1,9 @@
 """Lets a node that has no routes to pod addresses reach the pods of other nodes, through their node ports.
 
 In a mixed cluster, some nodes give pods addresses from a pod CIDR, and others have no pod network. On a node
-of the second kind, the userspace proxy (`services.py`) and the ingress proxy replace such an endpoint by the
-Service's node port at the endpoint's node. That replacement is called a *detour*. This module does no I/O.
+of the second kind, a userspace proxy serves Services (`services.py`). It and the reverse proxy for Ingresses
+replace an endpoint in another node's pod CIDR by the Service's node port at that node. That replacement is
+called a *detour*. This module does no I/O.
 """
 
 from collections.abc import Callable, Iterable

@@ -62,12 +62,14 @@ def pod_files(
     if aliases:
         aliases = f"\n# Entries added by HostAliases.\n{aliases}"
     if pod.spec.hostNetwork:
-        # Containers without an image run on the node's own files, and keep its /etc/hosts if possible.
+        # Orchestra can run a container without an image, on the node's own files. If no container has an
+        # image, the pod keeps the node's /etc/hosts unless it has hostAliases.
         if any(each.image for each in (*pod.spec.initContainers, *pod.spec.containers)):
             files["/etc/hosts"] = _HOST_NETWORK_HEADER + node_hosts + aliases
         elif aliases:
             files["/etc/hosts"] = node_hosts + aliases
         return files
+    # This is what `hostname` prints in the pod. `qualified_hostname` is "" for a pod without a subdomain.
     name = hostname_of(pod, dns.domain)
     if name == pod.spec.hostnameOverride:
         names = [name]
@@ -98,6 +100,7 @@ def resolv_conf(pod: core.Pod, node_resolv_conf: str, dns: ClusterDns) -> str:
     """Returns the pod's resolv.conf: the settings for its dnsPolicy, with its dnsConfig added."""
     base = _settings_for_policy(pod, parse_resolv_conf(node_resolv_conf), dns)
     config = pod.spec.dnsConfig
+    # Entries that are empty or contain whitespace are dropped, because they would break the file's syntax.
     servers = _unique([*base.servers, *filter(is_single_word, config.nameservers)])[:NAMESERVERS_MAX]
     searches = _unique([*base.searches, *filter(is_single_word, config.searches)])[:SEARCHES_MAX]
     searches = [domain for domain in searches if len(domain) <= DOMAIN_MAX]

@@ -24,6 +24,7 @@ class LogWatch:
         self._watch: FolderWatch | None = None
         with contextlib.suppress(OSError):
             # Each user has a limited number of inotify instances. Without one, `wait` relies on polling.
+            # With `writes`, the callback also runs after each write to a file in the directory.
             self._watch = FolderWatch(directory, self._event.set, writes=True)
 
     async def wait(self) -> None:

@@ -3,9 +3,10 @@
 The spawner is the process that starts a node's containers for the agent. A "command" is a further process in
 a running container, as for `exec`.
 
-Import this module only under `TYPE_CHECKING`: the spawner must not load `typing`. `defaults` creates
-configurations, `forker` fills in the additions, and `child` acts on them. As with the messages in `protocol`,
-every key is always present, and is read by subscript so that mypy checks its spelling.
+Import this module only under `TYPE_CHECKING`: the spawner must not load `typing`, because its size slows each
+fork. The module `defaults` creates configurations, `forker` fills in the additions, and `child` acts on them.
+As with the agent's messages in `protocol`, every key is always present, and is read by subscript so that mypy
+checks its spelling.
 """
 
 from collections.abc import Iterable, Sequence
@@ -19,14 +20,14 @@ CgroupView = tuple[Sequence[tuple[str, str, bool]], bool]
 
 
 class SpawnerDecisions(TypedDict):
-    """What the spawner adds to a request on its way to the forked child. None of it is on the wire."""
+    """What the spawner adds to a request on its way to the forked child. The agent sends none of it."""
 
     # The compiled seccomp filter, or b"" for none.
     seccomp_filter: bytes
     # For a container that runs an image, what to mount at /sys/fs/cgroup.
     cgroup_view: CgroupView
-    # The files that the child writes to in order to join its cgroups. For a preforked process this is a
-    # generator, which first waits until the cgroups exist.
+    # The files that the child writes to in order to join its cgroups. For a process that was forked in
+    # advance of its request, this is a generator, which first waits until the cgroups exist.
     cgroup_files: Iterable[str]
     # For a command, the cgroup to join. "" stands for the container's own.
     cgroup: str
@@ -44,4 +45,7 @@ class SpawnerDecisions(TypedDict):
 
 
 class ProcessConfig(ReceivedStart, SpawnerDecisions):
-    """Everything that a forked child needs in order to become a container, or a command in a container."""
+    """Everything that a forked child needs in order to become a container, or a command in a container.
+
+    `ReceivedStart` has the keys of the agent's request to start a container.
+    """

@@ -2,6 +2,10 @@
 
 `ServerConnection` creates an `Http2Request` for each stream that is not a gRPC call, and passes it the
 stream's events. It implements `rpc.web.HttpRequest`, and runs the server's HTTP handler in a task.
+
+A connection's `http2` is its protocol state, and its `sender` queues outgoing frames and does flow control.
+`flush_soon` schedules writing these frames to the socket. Its `origin` describes the connection to handlers.
+The server's `calls` are its open requests, from which `ended` removes one.
 """
 
 import asyncio
@@ -158,7 +162,10 @@ class Http2Request(HttpRequest):
             rest.drop(unread)
 
     def _block(self, status: int, headers: Headers) -> bytes:
-        """Returns the HPACK-encoded header block. The header CLOSE starts a graceful shutdown with GOAWAY."""
+        """Returns the HPACK-encoded header block.
+
+        The header CLOSE (`connection: close`) starts a graceful shutdown of the connection with GOAWAY.
+        """
         if CLOSE in headers:
             self._connection.http2.control.drain()
         if len(headers) == 1 and len(headers[0][1]) <= _CACHED_CHARS_MAX:
@@ -193,6 +200,7 @@ class Http2Request(HttpRequest):
         self._unread_body.clear()
         self._connection.sender.set_reader_bytes(self._stream, 0)
         if not self._has_request_ended:
+            # Reopens the flow-control window, so that the client can send more.
             self._connection.sender.consumed(self._stream, len(data))
             self._connection.flush_soon()
         return data
@@ -208,6 +216,7 @@ class Http2Request(HttpRequest):
         if not data or self.method == "HEAD":
             return
         connection = self._connection
+        # This is False if some of the data has to wait in a queue.
         is_sent = connection.sender.send_data(self._stream, data)
         connection.flush_soon()
         if is_sent:

@@ -1,10 +1,15 @@
 """The state that the scheduler decides on: the nodes, and the pods that use their resources.
 
 This corresponds to kube-scheduler's cache of NodeInfos. The scheduler keeps one ClusterView current from its
-informers, and plugins read it. The rebalancer, the node autoscaler and `orchestra why` build their own.
+informers, and plugins read it. The rebalancer (like Kubernetes' descheduler), the node autoscaler and the
+command `orchestra why` build their own.
 
 A pod is represented by its "shape" (PodShape): the fields that affect scheduling. A pod is "placed" if it is
 bound to a node or assumed on one. An "owner" is the uid of a pod's controller.
+
+A `NodeView` is the state of one node. `NumberedNodes` gives each node a `number`, so that a set of nodes can
+be a bitmask, in which the node has its `bit`. `toggle_nodes` flips that bit in one bitmask of a dictionary.
+A `ChangeLog` lists the numbers of changed nodes, from which caches catch up when they are next used.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -30,7 +35,8 @@ class ClusterView:
         self.nodes: Mapping[str, NodeView] = self.node_index.by_name
         # Counts pods by topology domain, for inter-pod affinity and topology spread.
         self.topology = TopologyIndex(self.node_index)
-        # Bitmasks of nodes, by `NodeView.free_percent`. The score LeastAllocated reads it.
+        # Bitmasks of nodes, by `NodeView.free_percent`: the mean of the percentages of cpu and of memory that
+        # no pod requests. The score LeastAllocated reads it.
         self.nodes_by_free_percent: NodesByValue = {}
         # Logs a node whenever it is added or updated, or gains or loses a pod.
         self.changes = ChangeLog()
@@ -67,6 +73,7 @@ class ClusterView:
         if changes_domains:
             self.topology.domains_changed()
         elif view.taints != taints:
+            # The counters that cover only some nodes may no longer be for the sets that pods ask for.
             self.topology.drop_partial_counters()
         for shape in moving:
             self.count(view, shape, 1)
@@ -123,9 +130,9 @@ class ClusterView:
     def count(self, node: NodeView, shape: PodShape, sign: int) -> None:
         """Adds a pod to the node's totals and the topology counts (sign 1), or subtracts it (sign -1).
 
-        Other classes may call this for a dry run, and must undo it afterwards. It does not log the change, so
-        during a dry run `SchedulingCycle.rejection_reason` is correct, but `SchedulingCycle.choose`, which
-        relies on caches, is not.
+        Other classes may call this for a dry run, and must undo it afterwards. It does not log the change. So
+        during a dry run, checking one node (`SchedulingCycle.rejection_reason`) is correct, but choosing the
+        best node (`SchedulingCycle.choose`), which relies on caches, is not.
         """
         node.count_pod(shape, sign)
         self.topology.count(node, shape, sign)

@@ -2,7 +2,9 @@
 
 Source: Kubernetes' ValidateSecurityContext and ValidatePodSecurityContext.
 
-A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+`FieldErrors` collects the violations. One that is added through `errors.lenient` breaks a rule that earlier
+releases of Orchestra did not enforce. It rejects only writes that ask for Kubernetes' exact validation, such
+as REST requests; other writes get a warning.
 """
 
 from orchestra.objects import names
@@ -85,6 +87,7 @@ def _validate_common_fields(
     if context.HasField("seccompProfile"):
         field_path = f"{path}.seccompProfile"
         _validate_profile(errors, context.seccompProfile, field_path, "seccomp")
+        # `local_path` checks that the path is relative and has no `..`.
         errors.check(
             f"{field_path}.localhostProfile", context.seccompProfile.localhostProfile, names.local_path
         )
@@ -117,6 +120,7 @@ def _validate_sysctls(errors: FieldErrors, spec: core.PodSpec, path: str) -> Non
         item_path = f"{path}[{index}].name"
         # kernel/msgmax and kernel.msgmax name the same sysctl.
         dotted = sysctl.name.replace("/", ".")
+        # This returns True if the name is not empty and has a valid syntax.
         if errors.check_required(item_path, sysctl.name, names.sysctl_name):
             errors.unique(item_path, dotted, seen)
         if spec.hostNetwork and is_network_sysctl(sysctl.name):

@@ -3,8 +3,12 @@
 Orchestra records the cluster's address ranges in the ServiceCIDR named `kubernetes`. It has a built-in
 Ingress controller, whose IngressClass is OWN_CLASS.
 
+A plugin runs for its `kinds` and `operations`: `mutate` before validation, and `admit` after it. A
+`LookupPlugin` reads other objects through `_lookups`.
+
 In a `Request`, `obj` is the object being written and `old` the stored one, or None for a create. `existing`
-is the same as `old`, for code that knows that there is a stored object.
+is the same as `old`, for code that knows that there is a stored object. `reservations` are the node ports and
+cluster IPs that the write acquires or releases.
 """
 
 from dataclasses import replace
@@ -45,7 +49,8 @@ class ServiceRanges(LookupPlugin["networking.ServiceCIDR"]):
         cidrs = {each.metadata.name: each for each in (*others, request.obj)}
         services = tuple(service_networks(cidrs.values()))
         if KUBERNETES in cidrs:
-            # Check the ranges as they would be after this write. The result is "" if there is no conflict.
+            # Check the cluster's pod and Service ranges as they would be after this write. The result is ""
+            # if there is no conflict.
             why = range_conflict(replace(ranges_of(cidrs[KUBERNETES]), services=services))
             if why:
                 raise request.forbidden(why)
@@ -86,6 +91,7 @@ class MissingIngressClass(LookupPlugin["networking.Ingress"]):
         if await self._lookups.get_uncached(INGRESS_CLASS, name) is not None:
             return
         own = await self._lookups.get_uncached(INGRESS_CLASS, OWN_CLASS)
+        # `is_served` is false if the class names another controller, or an annotation disables it.
         if own is not None and is_served(own):
             request.write_options.warn(
                 f'The IngressClass "{name}" does not exist. To have Orchestra serve this Ingress, use the '
@@ -108,14 +114,16 @@ class ServiceAllocation(Plugin["core.Service"]):
     async def admit(self, request: "Request[core.Service]") -> None:
         new = request.obj
         old = request.old
+        # `removes` means that the object leaves the store. A delete may only mark it as terminating, and an
+        # update removes it if it drops the last finalizer.
         if request.removes:
             old = request.existing
             request.reservations += ReservationSet(
                 released=release_node_ports(old) + await self._addresses.release(old, addresses_of(old))
             )
         elif request.operation is not DELETE and not request.subresource:
-            # The reservations are committed in the same transaction as the Service. A `strict` write, such as
-            # a REST request, may not ask for an address outside of the service ranges.
+            # `plan` returns reservations, which are committed in the same transaction as the Service. A
+            # `strict` write, such as a REST request, may not ask for an address outside the service ranges.
             ports = await self._ports.plan(new, old)
             addresses = await self._addresses.plan(new, old, strict=request.write_options.strict)
             request.reservations += ports + addresses
