@@ -2,7 +2,7 @@
 
 Their Kubernetes provider ignores annotations in the domain `kubernetes.io`, and plans to remove any other
 annotation that the user's configuration lacks. Orchestra's annotations cannot be renamed into that domain,
-because node agents of earlier releases and users' programs read them.
+because users' programs and the node daemons of earlier releases read them.
 
 So `rendering.py` omits them when it sends a single object to this provider, which it recognizes by its
 User-Agent. The provider sometimes replaces all annotations of an object, so `writing.py` tells the store to
@@ -18,7 +18,8 @@ from orchestra.objects.kinds import ApiObject, Kind
 _FIELD_MANAGER: Final = "HashiCorp"
 # The annotation of a workload that has been scaled to zero while idle.
 _WORKLOAD_ANNOTATIONS: Final = ("asleep",)
-# By kind, the names of the annotations, without their prefix `orchestra.dev/`.
+# By kind, the names of the annotations, without their prefix `orchestra.dev/`. Each holds some state of
+# Orchestra's own, whose meaning does not matter here.
 _ANNOTATION_NAMES: Final = {
     "APIService": ("namespaced-resources",),
     "Deployment": _WORKLOAD_ANNOTATIONS,
@@ -64,6 +65,7 @@ def without_hidden_annotations(user_agent: str, kind: Kind, encoded: bytes) -> b
     from orchestra.objects.ownership.hidden_annotations import hidden_from
 
     obj: ApiObject = kind.message.FromString(encoded)
+    # `hidden_from` leaves out the keys that the provider has written, or that a server-side apply owns.
     for key in hidden_from(_FIELD_MANAGER, keys, obj):
         del obj.metadata.annotations[key]
     filtered: bytes = obj.SerializeToString()

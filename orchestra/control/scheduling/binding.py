@@ -4,6 +4,10 @@ The Scheduler calls `bind` for a pod that has a node. For any other pod it calls
 victims of a preemption, selects the node for unbound PersistentVolumeClaims, or reports that the pod is
 unschedulable. A pod's "key" is its namespace/name. As in kube-scheduler, a pod is "assumed" on a node from
 the decision until the informer shows its binding.
+
+The `SchedulerCache` has the scheduling queue, the uid of each pod by its key (`uids`), and the uids of the
+pods that are `assumed` or for which `prepare` is running (`preparing`). Its `release` frees the resources
+that are reserved for a pod, and `mark_dirty` makes it read an object from the informer again.
 """
 
 import asyncio
@@ -53,6 +57,7 @@ class Binder:
     async def bind(self, pod: core.Pod, node: str) -> None:
         """Binds a pod to the node on which it is assumed."""
         key = f"{pod.metadata.namespace}/{pod.metadata.name}"
+        # Lets other tasks run first if this iteration of the event loop has used up its time.
         await yield_if_due()
         try:
             await self._objects.bind(pod.metadata.namespace, pod.metadata.name, pod.metadata.uid, node)
@@ -79,6 +84,7 @@ class Binder:
         # bound the pod, so its resources stay reserved.
         if error.is_from_review:
             self._cache.release(pod.metadata.uid)
+        # Without `unschedulable`, the pod is retried when its back-off ends, and waits for no change.
         self._cache.queue.failed(key, self._clock.monotonic_ns(), unschedulable=False)
         self._cache.mark_dirty(POD, pod)
 
@@ -87,7 +93,8 @@ class Binder:
     ) -> None:
         """Makes the writes for a pod that cannot be bound yet.
 
-        If `node` is None or there is a preemption, `needs.obstacle` has the message for why no node fits.
+        `needs` has the constraints of the pod's claims, and those claims that are still `unbound`. If `node`
+        is None or there is a preemption, `needs.obstacle` has the message for why no node fits.
         """
         try:
             await yield_if_due()
@@ -96,6 +103,7 @@ class Binder:
             elif node is None:
                 await self._report_unschedulable(pod, needs.obstacle)
             else:
+                # This message is set if a claim will have to wait for an external provisioner.
                 if needs.provisioner_message:
                     self._recorder.record(pod, "Normal", "WaitForVolume", needs.provisioner_message)
                 await asyncio.gather(*(self._select_node(name_of(pod), each, node) for each in needs.unbound))
@@ -124,6 +132,7 @@ class Binder:
         try:
             await self._objects.update(changed)
         except ApiError as error:
+            # Frees the disk space that the scheduler has reserved for the claim on that node.
             self._space.forget_claim(claim.metadata.uid)
             log.debug("a claim's node could not be written", claim=claim_key(claim), error=error)
             self._cache.queue.failed(key, self._clock.monotonic_ns(), unschedulable=False)

@@ -1,8 +1,11 @@
 """A local cluster whose processes survive an exec of their parent process.
 
-`orchestra up` runs a cluster's masters and agents as its children. While it is idle, it replaces its own
-program with a small one to save memory, and later executes the full program again (see `hibernation.py`).
-This module saves and restores what it knows about its children, the cluster's "members", across those execs.
+The command `orchestra up` runs a cluster on the local machine. Its child processes, the cluster's "members",
+are masters (control plane servers), agents (node daemons, like the kubelet), and perhaps a load balancer.
+
+While the command is idle, it replaces its own program with a small one to save memory, and later executes the
+full program again (see `hibernation.py`). This module saves and restores what it knows about its children
+across those execs.
 """
 
 import os
@@ -60,6 +63,7 @@ class ResumableCluster(LocalCluster):
         Only then may the cluster be saved, because the state includes no backoff.
         """
         now = time.monotonic()
+        # A process's restart backoff is reset once it has run for HEALTHY_SECONDS.
         return all(
             member.pid and (not member.restarts or now - member.started_at > HEALTHY_SECONDS)
             for member in self.members()
@@ -84,6 +88,7 @@ class ResumableCluster(LocalCluster):
     def descriptors(self) -> list[int]:
         """Returns the file descriptors of the locks and pipes that `state` refers to."""
         assert self._block is not None
+        # A member's `stdin` is this process's end of the pipe to its standard input, or -1.
         held = [self._lock, self._block.lock.fileno(), *(member.stdin for member in self.members())]
         return [descriptor for descriptor in held if descriptor >= 0]
 
@@ -91,7 +96,7 @@ class ResumableCluster(LocalCluster):
     def resumed(cls, state: ClusterState, report: Callable[[str], None]) -> Self:
         """Returns the cluster that this process ran before an exec. `report` receives messages for the user.
 
-        The original options are not saved, so `join_master` must not be called on it.
+        The original options are not saved, so `join_master`, which adds a master, must not be called on it.
         """
         data_dir = Path(state["data_dir"])
         given_dir = None if state["is_temporary"] else data_dir
@@ -102,6 +107,7 @@ class ResumableCluster(LocalCluster):
         cluster.server = ",".join(cluster.servers.values())
         cluster._lock = state["lock"]
         cluster._block = AddressBlock(state["block"], socket.socket(fileno=state["block_lock"]))
+        # `adopted` takes over a running child. *_RESTART_MS are the first and the longest delay of a restart.
         for master in state["masters"]:
             cluster.masters[master["name"]] = LocalProcess.adopted(master, MASTER_RESTART_MS)
         for agent in state["agents"]:

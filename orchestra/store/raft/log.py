@@ -69,6 +69,8 @@ class RaftLog:
     ) -> None:
         """Restores the log from a snapshot's `mark` and the `entries` that follow it on disk.
 
+        `hard_state` has the term, the vote and the commit index that were saved on disk.
+
         Raises: ValueError if the entries have a gap, or `applied` is outside of them.
         """
         # The index and term of the entry before `_entries[0]`.
@@ -176,7 +178,7 @@ class RaftLog:
                 self._configurations.append((entry.index, decode_configuration(entry.data)))
 
     def extend_normal(self, entries: list[Entry]) -> None:
-        """Appends entries that are all of kind NORMAL. It is faster than `extend`."""
+        """Appends entries of which none is a configuration. It is faster than `extend`."""
         self._entries.extend(entries)
 
     def truncate(self, index: int) -> None:

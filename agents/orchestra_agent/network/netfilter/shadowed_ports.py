@@ -1,7 +1,8 @@
 """Warns when a Service's node port shadows a program that listens on the same port of the machine.
 
-The nftables rules intercept the packets first, so such a program gets no clients and sees no error.
-`NodeNetwork` runs this check while the node has a pod network.
+The nftables rules intercept the packets first, so such a program gets no clients and sees no error. The agent
+(the node daemon, like the kubelet) runs this check while the node has a pod network. It serves some node
+ports without nftables, through its "userspace proxy", which listens on them and relays the connections.
 """
 
 import asyncio
@@ -31,8 +32,9 @@ Port = tuple[str, int]
 class ShadowedPortReporter:
     """Compares the node ports with the machine's listening sockets, and records an Event for each conflict.
 
-    `layout` returns the node's name, address and address ranges, or None if it has no pod network.
-    `record_event` records an Event about a Service.
+    `catalog` has the cluster's Services and their EndpointSlices (`slices`). `layout` returns the node's
+    name, address and address ranges, or None if it has no pod network. `record_event` records an Event about
+    a Service, whose type, reason and message are in a `RecordEvent`.
     """
 
     def __init__(
@@ -90,6 +92,7 @@ class ShadowedPortReporter:
             # If the userspace proxy serves the node port, the listening socket may be the agent's own.
             if service is None or not kernel_serves_node_ports(service, self._catalog.slices(key), layout):
                 continue
+            # REPORT_AGAIN_S is half of the hour after which an Event expires.
             if now - self._reported_at.get(conflict, -math.inf) >= REPORT_AGAIN_S:
                 self._reported_at[conflict] = now
                 program = await asyncio.to_thread(program_on_port, address, number, protocol)

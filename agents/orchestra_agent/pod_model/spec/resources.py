@@ -1,7 +1,7 @@
 """Computes cgroup limits and OOM scores from a pod's resource requests and limits.
 
-The node agent uses them when it creates a pod's sandbox, starts a container, or resizes a pod. CPU amounts
-are in millicores, and memory amounts in bytes.
+The agent (the node daemon, like the kubelet) uses them when it creates a pod's sandbox, starts a container,
+or resizes a pod. An "amount" is a quantity as an integer: CPU in millicores, and memory in bytes.
 
 Source: Kubernetes' pkg/kubelet/cm (ResourceConfigForPod) and pkg/kubelet/qos (GetContainerOOMScoreAdjust).
 """
@@ -31,6 +31,8 @@ def container_limits(pod: core.Pod, container: core.Container) -> ResourceLimits
 
 def limits_of_pod(pod: core.Pod, pids: int) -> ResourceLimits:
     """Returns the limits of the pod's cgroup. `pids` limits its processes and threads; 0 means no limit."""
+    # Both are the pod-level values if it has any, or else the peak total of its containers, plus the pod's
+    # overhead. A resource has a limit only if the pod itself or every container limits it.
     limits = pod_limits(pod.spec)
     requests = pod_amounts(pod.spec, "requests")
     return ResourceLimits(
@@ -62,7 +64,7 @@ def oom_score(pod: core.Pod, container: core.Container, node_memory: int) -> int
     if pod_level_request := amounts_of(pod.spec.resources.requests).get("memory", 0):
         # The part of the pod-level request beyond the containers' requests is divided evenly among them.
         spec = core.PodSpec(initContainers=pod.spec.initContainers, containers=pod.spec.containers)
-        surplus = pod_level_request - pod_amounts(spec).get("memory", 0)
+        surplus = pod_level_request - pod_amounts(spec, "requests").get("memory", 0)
         requested += surplus // (len(spec.initContainers) + len(spec.containers))
     score = 1000 - 1000 * requested // max(1, node_memory)
     # A Burstable container is killed before every Guaranteed container, and after every BestEffort container.

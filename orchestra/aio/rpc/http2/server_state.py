@@ -26,7 +26,9 @@ class _Call(Protocol):
 class _Connection(Protocol):
     """An established HTTP/2 or HTTP/1 connection.
 
-    `abort` closes it at once, and `end` after its pending output.
+    `go_away` sends GOAWAY, and the connection calls `ServerState.drained` once its client has read that. An
+    HTTP/1 connection calls it at once. `abort` closes the connection at once, and `end` after its pending
+    output. `origin` describes the connection to its calls: its socket, and whether it has TLS.
     """
 
     origin: RequestOrigin
@@ -51,12 +53,14 @@ class ServerState:
         response_bytes_max: int,
         web: HttpHandler | None = None,
     ) -> None:
+        # The gRPC methods that the server offers.
         self.methods = methods
         # The handler for requests that are not gRPC calls, if the server has one.
         self.web = web
         # The Http1Server, which is created for the first HTTP/1 connection.
         self.http1: Any = None
         self.limits = limits
+        # The settings of the HTTP/2 pings that detect a dead client.
         self.keepalive = keepalive
         self.calls_max = calls_max
         self.request_bytes_max = request_bytes_max
@@ -65,6 +69,7 @@ class ServerState:
         # An ordered set, oldest connection first.
         self.connections: dict[_Connection, None] = {}
         self.calls: set[_Call] = set()
+        # Counts and limits the bytes that all connections together buffer for their clients.
         self.memory = MemoryBudget()
         self.stopping = False
         # During a shutdown, the connections whose clients have not read the GOAWAY yet, and so may still

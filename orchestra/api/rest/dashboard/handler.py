@@ -21,7 +21,8 @@ from orchestra.security.access.filters.guard import WebContext
 from orchestra.store.kv.contract import StoreUnavailable
 
 PREFIX: Final = "/dashboard"
-# The first path segments that belong to the REST API.
+# The first path segments that belong to the REST API. Below "insight" are the cluster overview, the history
+# and the diagnoses that the dashboard shows.
 _API_ROOTS: Final = frozenset(("api", "apis", "insight", "version"))
 # The time limit for beginning or ending a session.
 _SESSION_TIMEOUT_SECONDS: Final = 5.0
@@ -30,7 +31,7 @@ _SESSION_TIMEOUT_SECONDS: Final = 5.0
 class Dashboard:
     """The HTTP handler of the dashboard.
 
-    `api` is the handler of the REST API, and `gate` is the master's access control.
+    `api` is the handler of the REST API. `gate` is the access control of this master (control plane server).
     """
 
     def __init__(self, api: HttpHandler, gate: Gate) -> None:
@@ -57,18 +58,22 @@ class Dashboard:
     async def _session(self, request: HttpRequest) -> HttpResponse:
         """Signs a browser in or out.
 
-        A POST exchanges the sign-in code in its Authorization header for a session token. A DELETE ends the
-        session whose token is in that header.
+        The command `orchestra dashboard` gives the browser a link with a single-use sign-in code. A POST
+        exchanges that code, in its Authorization header, for a session token. A DELETE ends the session whose
+        token is in that header.
         """
         if request.method not in ("POST", "DELETE"):
             raise NotSupported("a session is begun with POST and ended with DELETE")
+        # The connection on which the request has arrived. `is_local` tests whether its peer is this machine.
         origin = request.origin
+        # The request's bearer token.
         credential = WebContext(request).token
         # `is_secure` means that the cluster requires authentication.
         if self._gate.keys.is_secure and not (origin.has_tls or (origin.socket and is_local(origin.socket))):
             raise BadRequest(
                 "a browser on another machine signs in over TLS only: run `orchestra dashboard` there"
             )
+        # Sessions are stored with the cluster's other credentials, so that every master accepts them.
         sessions = BrowserSessions(self._gate.credential_cache)
         try:
             async with asyncio.timeout(_SESSION_TIMEOUT_SECONDS):

@@ -1,8 +1,9 @@
 """The HTTP reverse proxy behind `pods/proxy`, `services/proxy` and `nodes/proxy`.
 
-It sends one request as HTTP/1.1 to the backend, a port of a pod or a node, through a tunnel that the node's
-agent provides. Both bodies are streamed, and links in HTML are rewritten. `proxy.py` loads this module with
-the first such request. The proxy for APIServices shares the helpers for headers and upgrades.
+It runs in the API server, and sends one request as HTTP/1.1 to the backend, a port of a pod or a node. The
+request goes through a tunnel that the node's agent (its daemon, like the kubelet) provides. Both bodies are
+streamed, and links in HTML are rewritten. `proxy.py` loads this module with the first such request. The proxy
+for APIServices shares the helpers for headers and upgrades.
 """
 
 import asyncio
@@ -40,8 +41,8 @@ _HOP_BY_HOP_HEADERS: Final = frozenset(
         "upgrade",
     ]
 )
-# Request headers that are not copied. `authorization` is for the master alone, and `expect` concerns only the
-# client's connection. `forwarded_headers` rebuilds the others.
+# Request headers that are not copied. `authorization` is for the API server alone, and `expect` concerns only
+# the client's connection. `forwarded_headers` rebuilds the others.
 _NOT_COPIED_HEADERS: Final = (
     "authorization",
     "expect",
@@ -66,6 +67,7 @@ async def proxy_request(
 ) -> None:
     """Sends the request to the port that `stream_request` names, and the response to the client.
 
+    `call` has the client's HTTP request and its parsed URL (`target`). `pod_streams` opens streams to agents.
     `prefix` is the URL path of the proxy, and `address` is the backend's address.
     Raises: ApiError, and ConnectionError if the response is cut off.
     """
@@ -76,6 +78,7 @@ async def proxy_request(
     first_chunk = b"" if request.header("upgrade") else await request.read()
     head = _request_head(http, call, prefix, host, has_body=bool(first_chunk))
     try:
+        # The `Pipe` buffers the bytes that are written to the tunnel.
         async with tunnel_to(pod_streams, stream_request, Pipe()) as tunnel:
             backend: ByteStream = tunnel
             if scheme == "https":
@@ -83,6 +86,7 @@ async def proxy_request(
                 await tls.handshake()
                 backend = tls
             await backend.write(head)
+            # `first_of` returns when one of the two has finished, and cancels the other.
             await first_of(
                 _send_body(request, first_chunk, http, backend),
                 _relay_response(request, http, backend, url_rewriter),
@@ -124,6 +128,7 @@ def _request_head(http: h11.Connection, call: RestCall, prefix: str, host: str, 
     """Returns the request line and the headers for the backend. Raises: BadRequest."""
     request = call.request
     target = call.target
+    # `path_suffix` is the part of the URL's path after the subresource `proxy`.
     path = escape_target(target.path_suffix or "/")
     query = escape_target(f"?{target.query.raw}" if target.query.raw else "")
     headers = forwarded_headers(request, prefix + path)
@@ -221,6 +226,7 @@ async def _rewrite_page(
         for piece in pieces(data):
             yield page.feed(piece)
             await asyncio.sleep(0)
+    # An empty chunk ends the page, and returns the remaining output.
     yield page.feed(b"")
 
 
