@@ -1,13 +1,15 @@
-"""The interface between a pod's worker and the node's container runtime, like the kubelet's CRI.
+"""The interface between the agent and the node's container runtime, like the kubelet's CRI.
 
-`local.LocalRuntime` implements `Runtime` by requests to the spawner, a separate process that is the parent of
-every container and outlives the agent. The other classes here are its arguments and results.
+The agent is the node daemon, like the kubelet. `local.LocalRuntime` implements `Runtime` by requests to the
+spawner, a separate process that is the parent of every container and outlives the agent. So the spawner may
+be of an older release of Orchestra. The other classes here are the arguments and results of `Runtime`.
 
 - A container's name is `<pod uid>/<container>/<run>`. Each restart is a new run with a name of its own, so a
   late message about one run is never mistaken for a message about another.
 - A command is a program that is executed in a running container: a probe, a hook or `kubectl exec`.
-- The node's lease is the time until which the masters promise not to start its pods elsewhere. Pods that must
-  never run twice are "leased", which means that they are killed when the lease expires.
+- A checkpoint is the agent's serialized state of one pod, from which a restarted agent continues.
+- The node's lease is the time until which the masters (the control plane servers) promise not to start its
+  pods elsewhere. Pods that must never run twice are "leased": they are killed when the lease expires.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
@@ -76,15 +78,18 @@ class Security:
     devices: tuple[str, ...] = ()
     # The image's USER[:GROUP], by name or number. It applies where `user` or `group` is None.
     image_user: str = ""
-    # Whether the pod's namespace enforces a level of Pod Security, so that the node's files are hidden.
+    # Whether the pod's Kubernetes namespace enforces a level of Pod Security. The node's files are then
+    # hidden from the container.
     confined: bool = False
-    # Whether the process keeps the agent's supplementary groups instead of getting its own.
+    # Whether the process inherits the agent's supplementary groups instead of getting its own. In a user
+    # namespace, these groups have no ids, and so cannot be set.
     keeps_groups: bool = False
     # Whether the container runs an image. The process then keeps its capabilities until exec, as under runc.
     of_image: bool = False
     # The name of an AppArmor profile that is loaded in the kernel, or "" for none.
     apparmor: str = ""
-    # Whether a volume covers the image's /etc/passwd or /etc/group, which still determine user and groups.
+    # Whether a volume is mounted over the image's /etc/passwd or /etc/group. The user and the groups are
+    # still looked up in the image's own files.
     hides_accounts: bool = False
     # Whether the capabilities are ambient, so that a user other than root has them in every program.
     is_ambient: bool = False
@@ -102,7 +107,8 @@ class Root:
     #   "live"      the node's files without an overlay: read-only, and the node's changes show at once
     #   "programs"  only the node's paths in `shown`, read-only
     base: str = "node"
-    # The directories of the image's layers, the lowest first. With another base only their /app is mounted.
+    # The directories of the image's layers, the lowest first. With another base, the image holds only an
+    # application in /app, which is mounted among the node's files.
     layers: tuple[str, ...] = ()
     # The image's VOLUMEs. Each becomes a mount that is removed with the container.
     image_volumes: tuple[str, ...] = ()
@@ -200,7 +206,8 @@ class RunningContainer:
     started_ns: int
     # Whether `Runtime.signal` was called for the container.
     signalled: bool = False
-    # The ids that it has started with: uid, gid, then its other groups. A spawner of 0.5.0 reports none.
+    # The ids that it has started with: uid, gid, then its other groups. A spawner of release 0.5.0 reports
+    # none.
     user: tuple[int, ...] = ()
 
 
@@ -355,8 +362,8 @@ class Runtime(Protocol):
     async def signal(self, container: str, number: int) -> None:
         """Sends the main process its stop signal. Does nothing if that process has ended.
 
-        A program without a handler is terminated by the signal even if it is PID 1, as soon as no other
-        process of the container needs the grace period.
+        The kernel drops a signal for which PID 1 has no handler. The runtime then ends such a program itself,
+        as soon as no other process of the container needs the grace period.
         """
         ...
 
@@ -408,7 +415,7 @@ class Runtime(Protocol):
         ...
 
     async def process_id(self) -> int:
-        """Returns the pid of the spawner; 0 for a spawner of 0.5.0 that could not be upgraded."""
+        """Returns the pid of the spawner; 0 for a spawner of release 0.5.0 that could not be upgraded."""
         ...
 
     def save_checkpoint(self, pod: str, checkpoint: str, recorded_exits: Sequence[str] = ()) -> None:
@@ -440,8 +447,9 @@ class Runtime(Protocol):
     ) -> bool:
         """Sets the gRPC call by which the spawner informs a master if the agent dies while containers run.
 
-        `call` is the request as bytes of HTTP/2, and is held open for `hold_s`. `tls` has the server's name,
-        and the files of the CA bundle, the certificate and the key. Returns False if the spawner is of
-        version 0.3.0, which cannot hold a call open.
+        The master then waits for a new agent instead of replacing the pods. `call` is the request as bytes of
+        HTTP/2. It is held open for `hold_s` seconds, so that the master notices if the whole machine dies
+        meanwhile. `tls` has the server's name, and the files of the CA bundle, the certificate and the key.
+        Returns False if the spawner is of release 0.3.0, which cannot hold a call open.
         """
         ...

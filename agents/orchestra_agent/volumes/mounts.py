@@ -1,6 +1,8 @@
 """Turns a container's volumeMounts and volumeDevices into mounts for the container runtime.
 
-`pods/containers` calls it before each start of a container. It also handles subPath and subPathExpr.
+The agent (the node daemon, like the kubelet) calls it in `pods/containers` before each start of a container.
+It also handles subPath and subPathExpr. A `PodDirectory` gives the paths in the pod's directory on the node.
+Volumes with *generated files* are those that the agent writes: configMap, secret, downwardAPI and projected.
 
 The *spawner* is the container runtime's process. `spawner_root` is the path prefix through which the agent
 sees the spawner's mount namespace. It is "" on a node without Linux namespaces, where nothing can be mounted.
@@ -55,11 +57,13 @@ def hidden_volume_warnings(
 def volume_root(volume: core.Volume, directory: PodDirectory) -> Path:
     """The directory of a volume on the node. Raises: VolumeFailure for a kind that is not supported."""
     source = volume.volumeSource
+    # `is_secret` is true for a volume that contains a Secret or a ServiceAccount token.
     if has_generated_files(source) and is_secret(source):
         return directory.secrets / volume.name
     if has_generated_files(source) or source.HasField("emptyDir"):
         return directory.volume(volume.name)
     if source.HasField("hostPath"):
+        # If the node keeps its logs elsewhere than in /var/log, a hostPath for them is redirected there.
         return resolve_host_path(directory.logs, Path(source.hostPath.path))
     if is_persistent(volume):
         # The pod's directory has a symlink to each volume that outlives the pod.
@@ -82,6 +86,7 @@ def _kind_of(volume: core.Volume, root: Path, pod: core.Pod, directory: PodDirec
         return "memory" if source.emptyDir.medium == MEMORY else "disk"
     if source.HasField("image"):
         return ""
+    # `directory.mounts` is the folder below which the pod's NFS exports and block devices are mounted.
     return "remote" if is_persistent(volume) and root.parent == directory.mounts(pod) else "node"
 
 
@@ -154,6 +159,7 @@ def _prepare_source(mount: core.VolumeMount, kind: str, root: Path, subpath: str
             raise VolumeFailure(f"subPath {subpath} {error}") from None
     if kind == "node" and spawner_root and mount.mountPropagation == "Bidirectional":
         try:
+            # Fails unless the path is on a mount with the propagation type "shared".
             check_shared(root / subpath)
         except VolumeFailure as error:
             raise VolumeFailure(f"mountPropagation cannot be Bidirectional: {error}") from None

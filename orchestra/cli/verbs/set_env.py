@@ -2,7 +2,8 @@
 
 It works like `kubectl set env`. An "edit" is `NAME=VALUE`, which sets a variable, or `NAME-`, which removes
 it. `change_all` fetches the named objects, applies a function to each, and sends the difference as a patch.
-`set.py` registers the command.
+`set.py` registers the command. A `Session` is one run of it, with its arguments, its flags (`options`), its
+output streams and its API client.
 """
 
 import re
@@ -42,6 +43,7 @@ async def _set_env(session: Session) -> int:
     removals = [edit for edit in edits if "=" not in edit and edit.endswith("-")]
     variables = [
         *await _variables_from_source(session),
+        # `environment` parses each NAME=VALUE into an EnvVar.
         *environment([edit for edit in edits if edit not in removals]),
     ]
     for variable in variables:
@@ -57,6 +59,7 @@ async def _set_env(session: Session) -> int:
         raise UsageError("at least one change is required: NAME=VALUE sets, NAME- removes; --list prints")
 
     def change(obj: ApiObject) -> None:
+        # The containers and init containers of the pod or its template whose names match the glob pattern.
         for container in containers_of(obj, options.containers):
             _update_container(container, variables, removed, overwrite=options.overwrite)
 
@@ -124,6 +127,7 @@ def _update_container(
 
 
 async def _list_variables(session: Session, named: Sequence[str]) -> int:
+    # The objects that the arguments or flags name. Those that cannot be fetched are reported at the end.
     found = await find_targets(session, named)
     for obj in found.objects:
         for container in containers_of(obj, session.options.containers):
@@ -167,12 +171,14 @@ SET_ENV_COMMAND = Command(
     "Update or list the variables of a pod template: NAME=VALUE sets, NAME- removes.",
     f"{TARGETS_USAGE} NAME_1=VAL_1 ... NAME_N- [options]",
     (
+        # The flags of all `set` commands, such as --all, --dry-run and --filename, and then --containers.
         *FLAGS,
         CONTAINERS,
         Flag(
             "env",
             "NAME=VALUE, or - to read such lines from standard input; may be repeated.",
             "e",
+            # An "array" flag may be repeated. A "list" flag is also split at commas.
             type="array",
         ),
         Flag("from", "Set a variable for each key of this configmap/NAME or secret/NAME."),

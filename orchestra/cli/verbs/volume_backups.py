@@ -1,9 +1,12 @@
 """Implements `orchestra snapshot restore-volumes`, which restores persistent volumes from a backup.
 
 The "annex" is the part of a backup file that holds the volumes' data. Each volume is uploaded to a node as a
-temporary volume snapshot, which is then restored in the same way as by `orchestra volume restore`. A "claim"
-is a PersistentVolumeClaim, and `Copies` is the record of a volume's snapshots, in an annotation of its
-PersistentVolume.
+temporary volume snapshot, which is then restored in the same way as by `orchestra volume restore`.
+
+A "claim" is a PersistentVolumeClaim, and a `ClaimedVolume` reads and changes the PersistentVolume of one. An
+annotation of that volume holds its "record" (`Copies`), which lists its snapshots (each a `Copy`) and the
+"task" that is requested for it, such as a restore. A `Session` is one run of the command, with its flags
+(`options`), its output streams and its API client.
 """
 
 import asyncio
@@ -33,6 +36,7 @@ async def restore_volumes(session: Session, file: Path, claims: Sequence[str]) -
 
     One failure does not stop the others. Returns the exit code.
     """
+    # Reads the whole file, and raises if it is damaged.
     await asyncio.to_thread(check_backup, file)
     failures = 0
 
@@ -57,6 +61,7 @@ async def restore_volumes(session: Session, file: Path, claims: Sequence[str]) -
         # Volumes whose node no longer exists get another node, or "" if none fits.
         new_node_by_old = new_nodes(list(wanted.values()), nodes, pods)
         for saved, volume in wanted.items():
+            # `options.to` is the node that the user has named with --to, if any.
             try:
                 await _restore_volume(
                     session, annex, saved, session.options.to or new_node_by_old[volumes.node_of(volume)]
@@ -103,6 +108,7 @@ async def _volume_to_restore(
             f"{title} no longer exists: to get its data, create it with its pod, and name it here"
         )
         return None
+    # `has_volume` returns whether the volume's data still exists on its node.
     if is_named or not await session.client.has_volume(volume.metadata.name):
         return volume
     session.print_line(f"{title} keeps the data that it has on node {volumes.node_of(volume)}")
@@ -119,19 +125,21 @@ async def _restore_volume(session: Session, annex: Annex, saved: SavedVolume, no
     name = f"from-backup-{secrets.token_hex(4)}"
 
     def add_snapshot(copies: Copies) -> None:
+        # The snapshot's name, its node, its path relative to the volume's own folder there, and its time.
         copies.snapshots.append(Copy(name, node, f"{record.SNAPSHOTS_FOLDER}/{name}", int(time.time())))
 
     async def chunks() -> AsyncIterator[bytes]:
+        # `saved.item` is the name under which the annex has the volume's data.
         reader = annex.chunks(saved.item)
         while chunk := await asyncio.to_thread(next, reader, b""):
             yield chunk
 
-    volume, _ = await claim.update_record(add_snapshot)
+    volume_name, _ = await claim.update_record(add_snapshot)
     try:
-        await session.client.put_volume(volume, name, chunks())
+        await session.client.put_volume(volume_name, name, chunks())
         # Request the restore in the volume's record, and wait until that task has ended.
-        volume, task = await claim.request_task(record.RESTORE, node, name)
-        ended = await claim.follow(volume, task, quietly=True)
+        volume_name, task = await claim.request_task(record.RESTORE, node, name)
+        ended = await claim.follow(volume_name, task, quietly=True)
         if ended.failed:
             raise OrchestraError(ended.message)
     finally:
