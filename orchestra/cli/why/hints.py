@@ -14,7 +14,7 @@ from orchestra.base.log import get_logger
 from orchestra.cli.printing.tabs import printable
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import EVENT, POD, ApiObject, kind_of
-from orchestra.objects.pods.placement import NEAREST_NODE, unscheduled_message
+from orchestra.objects.pods.placement import NEAREST_NODE_EVENT_REASON, unscheduled_message
 from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import core
@@ -59,7 +59,7 @@ async def unschedulable_pods(session: Session, obj: ApiObject) -> Sequence[core.
 
 async def nearest_node_message(session: Session, pod: core.Pod) -> str:
     """Returns the message of the scheduler's latest Event about a pod's nearest node, or ""."""
-    fields = f"reason={NEAREST_NODE},involvedObject.uid={pod.metadata.uid}"
+    fields = f"reason={NEAREST_NODE_EVENT_REASON},involvedObject.uid={pod.metadata.uid}"
     try:
         events = (await session.client.list(EVENT, pod.metadata.namespace, fields=fields)).items
     except ApiError as error:

@@ -1,9 +1,10 @@
-"""Runs the Insight service on the leading master, for one term of leadership.
+"""Runs the gRPC service Insight on the leading master (the one that runs the controllers) while it leads.
 
-The service answers the dashboard, `orchestra why` and `orchestra doctor`: with an overview of the cluster,
-with explanations of problems, and with the history. The history has usage "samples", and "marks" for things
-that have happened. `orchestra/api/requests/insight.py` receives the calls on every master, and forwards them
-here.
+The service answers the web dashboard and the diagnostic commands `orchestra why` and `orchestra doctor`. It
+gives an overview of the cluster's health, explanations of problems, and the history. An explanation consists
+of "steps" (`pb.Step`), each of which is one finding. The history has "samples" of resource usage, and "marks"
+for things that have happened. `orchestra/api/requests/insight.py` receives the calls on every master, and
+forwards them here. The context variable CALLER holds the authenticated user of the current call.
 """
 
 import asyncio
@@ -33,13 +34,20 @@ if TYPE_CHECKING:
     from orchestra.control.insight.why.placement import UsageSource
     from orchestra.control.insight.why.route_chain import RouteChain
 
-# Scheduling advice needs a simulation of the whole cluster, so it is cached for this long.
+# "Advice" is the step that says why no node takes a pod, and which changes would help. Finding it means
+# simulating the scheduler on the whole cluster, so it is cached for this long.
 _ADVICE_SECONDS: Final = 20.0
 _ADVICE_KEPT: Final = 64
 
 
 class InsightLeader:
-    """The leader's implementation of the Insight service."""
+    """The leading master's implementation of the Insight service.
+
+    Args:
+        sources: the parts of the control plane that the overview and the explanations read.
+        masters: this master's name, and the members of the masters' Raft group.
+        usage: returns the current resource usage of nodes and pods.
+    """
 
     def __init__(
         self,
@@ -51,9 +59,11 @@ class InsightLeader:
     ) -> None:
         self._objects = objects
         self._sources = sources
+        # The hub serves the connections of the nodes' agents, and holds this master's informers.
         self._hub = sources.hub
         self._history = history
         self._usage = usage
+        # The publisher keeps the state that all viewers of the overview share, and notifies them of changes.
         self.publisher = OverviewPublisher(sources, masters, objects)
         self.marker = MarkRecorder(history, objects, self._hub.informers, masters.own_name)
         # Maps (caller, pod's uid, scheduler's message) to (expiry in the event loop's time, advice).
@@ -61,6 +71,7 @@ class InsightLeader:
 
     async def run(self, interval_seconds: float) -> None:
         """Runs until it is cancelled. It samples usage at this interval, or never if the interval is 0."""
+        # The supervisor restarts tasks that fail. The random number generator `rng` varies the delays.
         async with Supervisor("insight", rng=self._objects.rng) as supervisor:
             supervisor.start("overview", self.publisher.run)
             supervisor.start("marks", self.marker.run)
@@ -95,7 +106,7 @@ class InsightLeader:
         return await (await self._chain()).explain_url(url)
 
     async def _chain(self) -> "RouteChain":
-        """Creates the object that explains an object or a URL to the current caller."""
+        """Creates the RouteChain, which explains one object of any kind, or a URL, to the current caller."""
         # These modules are loaded on first use, in a thread so that the import does not block the event loop.
         module = await import_in_thread("orchestra.control.insight.why.route_chain")
         checks = await import_in_thread("orchestra.control.insight.route_checks.services")

@@ -49,7 +49,7 @@ from orchestra.pb import core, meta
 from orchestra.store.events import EventType
 from orchestra.store.informer import BY_NODE
 from orchestra.store.objects.authors import controller_author, writing_as
-from orchestra.store.objects.verbs.evicting import BY_API
+from orchestra.store.objects.verbs.evicting import EVICTION_API_CAUSE
 from orchestra.store.storage_capacity import CapacityTracker
 from orchestra.store.volume_caches import VolumeCaches
 
@@ -59,7 +59,7 @@ if TYPE_CHECKING:
 log = get_logger("demand")
 
 # Like an eviction through the Eviction API, but with the autoscaler's own message.
-_EVICTION_CAUSE: Final = replace(BY_API, message="the node is not needed")
+_EVICTION_CAUSE: Final = replace(EVICTION_API_CAUSE, message="the node is not needed")
 _OWNER_KINDS: "Final[tuple[kinds.Kind[ScalableObject], ...]]" = (
     kinds.REPLICA_SET,
     kinds.REPLICATION_CONTROLLER,

@@ -22,7 +22,7 @@ from orchestra.objects.pods.labels import labels_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import core
 from orchestra.store.informer import Informers
-from orchestra.store.objects.verbs.evicting import BY_API
+from orchestra.store.objects.verbs.evicting import EVICTION_API_CAUSE
 
 
 class SchedulerCache:
@@ -152,7 +152,7 @@ class SchedulerCache:
 
     def _record_failure(self, pod: core.Pod) -> None:
         """Lowers the score of a failed pod's node for the other pods of its controller."""
-        if any(each.reason == BY_API.reason for each in pod.status.conditions):
+        if any(each.reason == EVICTION_API_CAUSE.reason for each in pod.status.conditions):
             # It was evicted through the API, as in a drain. That must not keep pods off the node afterwards.
             return
         controller = next((o.uid for o in pod.metadata.ownerReferences if o.controller), None)

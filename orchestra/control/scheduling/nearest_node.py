@@ -1,7 +1,11 @@
 """Records an Event on an unschedulable pod that names the node which comes closest to fitting it.
 
-The Event gives users of `kubectl describe` a part of the answer of `orchestra why`. The Scheduler starts the
-reporter and passes it pods, each with its "shape": the fields that affect scheduling.
+The Event gives users of `kubectl describe` a part of the answer of the diagnostic command `orchestra why`.
+The Scheduler starts the reporter and passes it pods, each with its "shape": the fields that affect
+scheduling.
+
+A node's `distance` from fitting is the sum over its reasons to reject the pod. The lack of a resource counts
+as the missing fraction of the request, and any other reason counts as 1.
 """
 
 import asyncio
@@ -12,7 +16,7 @@ from typing import Final
 from orchestra.control.scheduling.advice.reasons import NodeExaminer, RejectionReason, distance, nearest_text
 from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.model.pod_shape import PodShape
-from orchestra.objects.pods.placement import NEAREST_NODE, unscheduled_message
+from orchestra.objects.pods.placement import NEAREST_NODE_EVENT_REASON, unscheduled_message
 from orchestra.pb import core
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informer
@@ -23,7 +27,7 @@ DELAY_SECONDS: Final = 2.0
 BACKLOG_MAX: Final = 1000
 # At most this many pods get their event after each delay.
 BATCH: Final = 50
-# The reporter sleeps after each slice of nodes, and so uses about a tenth of the leader's CPU while it works.
+# The reporter sleeps after each slice of nodes, and so uses about a tenth of its process's time as it works.
 _NODES_PER_SLICE: Final = 50
 _PAUSE_SECONDS: Final = 0.02
 
@@ -31,7 +35,8 @@ _PAUSE_SECONDS: Final = 0.02
 class NearestNodeReporter:
     """A background task. A pod gets one event each time that its unschedulable message changes.
 
-    `cycle` returns the scheduler's current SchedulingCycle, which is replaced after a crash.
+    `cycle` returns the scheduler's current SchedulingCycle, which has the filters and a `view` (a model of
+    the nodes and their pods). It is a function because the scheduler replaces that object when it restarts.
     """
 
     def __init__(
@@ -45,7 +50,10 @@ class NearestNodeReporter:
         self._wake = asyncio.Event()
 
     def enqueue(self, pod: core.Pod, shape: PodShape, message: str) -> None:
-        """Queues an unschedulable pod if `message` is new. Call it before the pod is updated."""
+        """Queues an unschedulable pod if `message` differs from that of its condition PodScheduled.
+
+        Call it before the new message is written to the pod.
+        """
         if message != unscheduled_message(pod) and len(self._waiting) < BACKLOG_MAX:
             self._waiting[pod.metadata.namespace, pod.metadata.name, pod.metadata.uid] = shape
             self._wake.set()
@@ -66,7 +74,9 @@ class NearestNodeReporter:
                     texts[shape] = await self._describe_nearest(shape)
                 if texts[shape]:
                     command = f"orchestra why pod/{name} -n {namespace}"
-                    self._recorder.record(pod, "Normal", NEAREST_NODE, f"{texts[shape]}. See: {command}")
+                    self._recorder.record(
+                        pod, "Normal", NEAREST_NODE_EVENT_REASON, f"{texts[shape]}. See: {command}"
+                    )
             if not self._waiting:
                 self._wake.clear()
 
@@ -78,6 +88,7 @@ class NearestNodeReporter:
         examiner = NodeExaminer(cycle, shape, name_of=None, space={})
         # (distance from fitting, node name, rejection reasons)
         best: tuple[float, str, list[RejectionReason]] | None = None
+        # The candidates are all nodes, or only the one that the pod is pinned to, as a DaemonSet's pod is.
         for number, node in enumerate(examiner.candidates()):
             if number % _NODES_PER_SLICE == _NODES_PER_SLICE - 1:
                 await asyncio.sleep(_PAUSE_SECONDS)

@@ -1,7 +1,9 @@
 """The rebalancer: a task of the leading master that moves pods to better nodes, like Kubernetes' descheduler.
 
-A "move" is the eviction of one pod whose replacement the scheduler is expected to place better. The
-rebalancer makes at most one move in each interval. `algorithm/rebalancing.py` plans the moves.
+A "move" is the eviction of one pod whose replacement the scheduler is expected to place better. Its `owner`
+is the pod's controller, whose kind is one of OWNER_KINDS (ReplicaSet and ReplicationController). A Workload
+is such an owner with its pods. The rebalancer makes at most one move in each interval.
+`algorithm/rebalancing.py` plans the moves.
 """
 
 import asyncio
@@ -29,12 +31,12 @@ from orchestra.store.events import Recorder
 from orchestra.store.informer import BY_CONTROLLER, Informers
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.authors import controller_author, writing_as
-from orchestra.store.objects.verbs.evicting import BY_API
+from orchestra.store.objects.verbs.evicting import EVICTION_API_CAUSE
 
 log = get_logger("rebalancer")
 
 # The reason and the message of an evicted pod's DisruptionTarget condition. The reason is the Eviction API's.
-_CAUSE: Final = replace(BY_API, message="another node suits the pod better")
+_CAUSE: Final = replace(EVICTION_API_CAUSE, message="another node suits the pod better")
 # Planning yields to the event loop after this time.
 _SLICE_NS: Final = 2_000_000
 # A replacement that is not ready holds up all moves for at most this long. A workload is also left alone for
@@ -68,7 +70,7 @@ class Rebalancer:
         self._last_move: tuple[Move, int] | None = None
         # By the uid of a workload whose move did not help: until when the workload is left alone.
         self._cooldown_until_ns: dict[str, int] = {}
-        # The nodes that have been ready throughout the current interval. Only they can be targets.
+        # The nodes that have been ready throughout the current interval. Pods are moved only to these.
         self._steady: set[str] = set()
         self._nodes.subscribe(self._node_changed)
 
@@ -88,6 +90,7 @@ class Rebalancer:
             if not self._interval_seconds() or not self._finish_last_move():
                 continue
             if move := await self._plan():
+                # The eviction is attributed to the ServiceAccount kube-system/rebalancer.
                 with writing_as(controller_author("rebalancer")):
                     await self._evict(move)
 
@@ -109,6 +112,7 @@ class Rebalancer:
             # A workload is settled when all its replicas are ready and no other pod is left.
             if workload and not workload.is_settled and now_ns - began_ns < _COOLDOWN_NS:
                 return False
+            # A move has helped if the replacement is ready on one of the nodes that the plan expected.
             if workload and not move.has_helped(workload):
                 self._cooldown_until_ns[move.owner.metadata.uid] = now_ns + _COOLDOWN_NS
             self._last_move = None
@@ -123,7 +127,8 @@ class Rebalancer:
             if each.metadata.uid not in self._cooldown_until_ns
         ]
         budgets = informer_of(POD_DISRUPTION_BUDGET).list()
-        policies = informer_of(NETWORK_POLICY).list()
+        # The planner needs these because the scheduler's choice depends on whether one selects the pod.
+        network_policies = informer_of(NETWORK_POLICY).list()
         slice_began_ns = self._now_ns()
         for move in plan_moves(
             self._nodes.list(),
@@ -131,7 +136,7 @@ class Rebalancer:
             owners,
             budgets,
             lambda node: node in self._steady,
-            policies,
+            network_policies,
             informer_of(NAMESPACE).list(),
         ):
             # The planner yields None wherever it may be paused.
@@ -146,15 +151,17 @@ class Rebalancer:
         # The cluster may have changed while the plan was made, so the workload is checked again.
         workload = self._workload(move)
         metadata = move.pod.metadata
+        # A workload can spare a pod if it has several replicas, all ready, and no other pod. Nothing is moved
+        # while a node is being rebooted, because the reboot moves pods too.
         if workload is None or not workload.can_spare_one or rebooting_node(self._nodes.list()):
             return
         options = meta.DeleteOptions(preconditions=meta.Preconditions(uid=metadata.uid))
         self._last_move = move, self._now_ns()
         try:
-            last, _ = await self._objects.evict(metadata.namespace, metadata.name, options, _CAUSE)
+            evicted_pod, _ = await self._objects.evict(metadata.namespace, metadata.name, options, _CAUSE)
             self._recorder.record(
                 move.owner, "Normal", "Rebalanced", f"Evicted pod {metadata.name}: {move.reason}"
             )
-            await self._pods.wait_revision(int(last.metadata.resourceVersion))
+            await self._pods.wait_revision(int(evicted_pod.metadata.resourceVersion))
         except ApiError as error:
             log.info("a move has failed", pod=name_of(move.pod), why=error)

@@ -1,7 +1,11 @@
 """Finds the firewall chains of a machine that drop packets by default, and suggests commands to open them.
 
-`orchestra doctor` and `orchestra fleet up` use it to explain why pods or other hosts cannot reach a machine.
-It reads the text of the rules with heuristics, and does not evaluate them.
+`orchestra doctor` (which diagnoses problems) and `orchestra fleet up` (which installs a cluster on several
+hosts) use it to explain why pods or other hosts cannot reach a machine. It reads the text of the rules with
+heuristics, and does not evaluate them.
+
+A RolePort is a port on which a master or a node listens. WEB_PORTS are the ports 80 and 443, on which a node
+serves Ingresses and Gateways.
 """
 
 import re

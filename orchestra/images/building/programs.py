@@ -1,4 +1,4 @@
-"""Inspects the program that `orchestra push` packs into an image.
+"""Inspects the program that the command `orchestra push` packs into a container image.
 
 It finds the command that starts a folder's program, the platform and the C library of a binary, and scripts
 that were saved in a form that fails on Linux. `build.py` calls it.
@@ -63,7 +63,7 @@ def platform_of_program(file: Path) -> Platform | None:
     machine = int.from_bytes(header[18:20], "little" if header[5] == 1 else "big")
     if not (architecture := _ARCHITECTURES.get((machine, header[4], header[5]))):
         raise BuildError(f"{file} is damaged, or for an unknown architecture (ELF machine {machine})")
-    # The header does not name ARM's version. Every ARM node accepts the oldest.
+    # The header does not name ARM's version, so this gives the oldest, v5, which every ARM node accepts.
     return Platform("linux", architecture, "v5" if architecture == "arm" else "")
 
 
@@ -109,7 +109,7 @@ def command_of(folder: Path, names: Collection[str]) -> list[str]:
 
 
 def no_command_error(source: Path) -> BuildError:
-    """Returns the error for a source with no known command, which tells the user how to give one."""
+    """Returns the error for a pushed file or folder with no known command, which says how to give one."""
     usual = f", or add one of Procfile, {', '.join(_SCRIPTS)}" if source.is_dir() else ""
     return BuildError(f"cannot tell what starts {source}: end the line with `-- COMMAND`{usual}")
 

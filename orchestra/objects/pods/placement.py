@@ -11,7 +11,7 @@ from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.pb import core
 
 # The reason of the Event that names the node which comes closest to fitting an unschedulable pod.
-NEAREST_NODE = "NearestNode"
+NEAREST_NODE_EVENT_REASON = "NearestNode"
 # An integer for the operators Gt and Lt. Unlike Kubernetes, `int` alone would also accept `1_0`. The pattern
 # is compiled at its first use.
 _INTEGER = lazy_pattern(r"[+-]?[0-9]{1,19}")

@@ -57,7 +57,8 @@ def prepare_hash(machine: KvStateMachine, revision: int = 0) -> Callable[[], Key
     def compute() -> KeyspaceHash:
         digest = blake2b(digest_size=4)
         # First the state at `since`, in key order: the keys that have not changed since then, and the old
-        # versions of those that have. `drain` yields the leaves of the captured key index, and frees them.
+        # versions of those that have. `keys` is a snapshot of the sorted index of keys, which stores the
+        # KeyValues in short lists ("leaves"). `drain` yields these lists in order, and frees each one.
         unchanged = (kv for leaf in keys.drain() for kv in leaf if kv.mod_revision <= since)
         previous = (event.prev_kv for event in events)
         overwritten = [kv for kv in previous if kv is not None and kv.mod_revision <= since]

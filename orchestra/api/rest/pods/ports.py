@@ -1,8 +1,9 @@
 """The REST handler of `pods/portforward`: forwards TCP connections to a pod, through its node's agent.
 
 Clients use one of three protocols: SPDY, SPDY tunnelled in a WebSocket, or channels directly on a WebSocket.
-In each, a forwarded connection has two channels: one for its data, and one for an error message.
-`assembly.py` registers the handler.
+In each, a forwarded connection has two channels (byte streams, which SPDY calls "streams"): one for its data,
+and one for an error message. A channel's `inbox` buffers what the client sends on it, and `inbox.discard`
+drops that and all further input. `assembly.py` registers the handler.
 """
 
 import asyncio
@@ -44,7 +45,10 @@ _FLUSH_SECONDS: Final = 1.0
 
 
 class PortForwardHandler:
-    """The handler of `pods/portforward`. Each connection counts against its user's limit on open streams."""
+    """The handler of `pods/portforward`. It reaches the agents of the pods' nodes through `pod_streams`.
+
+    Each forwarded connection counts against its user's limit on long-running calls.
+    """
 
     def __init__(self, objects: ObjectStore, pod_streams: PodStreams) -> None:
         self._objects = objects
@@ -55,6 +59,7 @@ class PortForwardHandler:
         request = call.request
         await find_scheduled_pod(self._objects, call)
         if is_websocket(request):
+            # PROTOCOLS_V4 are the subprotocols `v4.channel.k8s.io` and `v4.base64.channel.k8s.io`.
             protocol = choose_protocol(request, (_TUNNELLED_PROTOCOL, *PROTOCOLS_V4))
             if protocol != _TUNNELLED_PROTOCOL:
                 return await self._over_channels(call, protocol)
@@ -71,7 +76,8 @@ class PortForwardHandler:
             raise BadRequest(f"the parameter ports has to name 1 to {_PORTS_MAX} ports by their numbers")
         socket = await call.request.websocket(protocol, is_bulk=True)
         # Even channels carry data, and odd ones errors. The first message on each is the number of its port.
-        connection = WebSocketConnection(socket, protocol, 2 * len(ports), range(0, 2 * len(ports), 2))
+        data_channel_numbers = range(0, 2 * len(ports), 2)
+        connection = WebSocketConnection(socket, protocol, 2 * len(ports), data_channel_numbers)
         for number, channel in enumerate(connection.channels):
             await channel.write(ports[number // 2].to_bytes(2, "little"))
 
@@ -82,6 +88,7 @@ class PortForwardHandler:
                 ):
                     tasks.create_task(self.connect(call, port, data, error, can_half_close=False))
 
+        # `serve` reads from the WebSocket while the work runs, and then closes the WebSocket.
         await serve(connection, work(), _FLUSH_SECONDS)
 
     async def connect(
@@ -97,6 +104,7 @@ class PortForwardHandler:
 
         With `can_half_close`, the client may keep sending after the pod has closed its side.
         """
+        # `call.target` is the object that the URL's path names.
         namespace = call.target.namespace
         name = call.target.name
         stream_request = streams.StreamRequest(
@@ -106,13 +114,16 @@ class PortForwardHandler:
         with contextlib.suppress(ConnectionError), contextlib.ExitStack() as cleanup:
             cleanup.callback(data.inbox.discard)
             try:
-                # `count_stream` charges the user's limit now, and returns the function that undoes that.
+                # CALLER is the current call's user. `count_stream` charges that user's limit now, and returns
+                # the function that undoes that.
                 cleanup.callback(CALLER.get().count_stream())
+                # The tunnel is the TCP connection to the pod. It sends the inbox's bytes by itself.
                 async with tunnel_to(self._pod_streams, stream_request, data.inbox) as tunnel:
                     while piece := await tunnel.read():
                         await data.write(piece)
                     await data.close()
                     if can_half_close:
+                        # This waits until the client has closed its side too.
                         await tunnel.finished()
             except ApiError as failure:
                 await error.write(f"error forwarding port {port} to pod {name}: {failure.message}".encode())
@@ -191,6 +202,7 @@ class _SpdyForward:
 
 
 async def _wait_for_reset(channel: StreamChannel) -> None:
+    """Waits until the client has aborted the channel, and its last bytes have had time to reach the pod."""
     await channel.reset.wait()
     await asyncio.sleep(_FLUSH_SECONDS)
 

@@ -41,14 +41,14 @@ from orchestra.objects.nodes.reboots import ENDED, FAILED, Reboot, reboot_of, wr
 from orchestra.objects.workloads.replacements import Workload
 from orchestra.pb import core
 from orchestra.store.informer import BY_CONTROLLER, BY_NODE
-from orchestra.store.objects.verbs.evicting import BY_API
+from orchestra.store.objects.verbs.evicting import EVICTION_API_CAUSE
 
 # The only queue key, because only one node reboots at a time.
 _ALL: Final[Key] = ("", "")
 # The index of workloads by their uid.
 _BY_UID: Final = "reboot-uid"
 # Pods are evicted as through the eviction API, but with this message in their DisruptionTarget condition.
-_EVICTION_CAUSE: Final = replace(BY_API, message="the node reboots")
+_EVICTION_CAUSE: Final = replace(EVICTION_API_CAUSE, message="the node reboots")
 # The controller polls, because no event announces that a master is back or that a maintenance window opens.
 # The first interval applies while a reboot is requested or in progress, the second otherwise.
 _ACTIVE_POLL_NS: Final = NS_PER_SECOND

@@ -36,7 +36,7 @@ from orchestra.objects.findings.finding import Finding
 from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT, kind_of
 from orchestra.objects.kinds.families import WorkloadOrCronJob
-from orchestra.objects.pods.placement import NEAREST_NODE, unscheduled_message
+from orchestra.objects.pods.placement import NEAREST_NODE_EVENT_REASON, unscheduled_message
 from orchestra.objects.pods.readiness import is_marked_node_lost, readiness_gate_statuses
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.pod_owners import WORKLOADS
@@ -115,7 +115,7 @@ class CauseChain:
         found = (await self._objects.list(kinds.EVENT, namespace, fields=about, limit=500)).items
         marks = (mark_of(each, self._now_ns / NS_PER_SECOND) for each in found)
         return sorted(
-            (mark for mark in marks if mark.warning or mark.reason == NEAREST_NODE),
+            (mark for mark in marks if mark.warning or mark.reason == NEAREST_NODE_EVENT_REASON),
             key=lambda mark: -mark.time,
         )
 
@@ -227,7 +227,7 @@ class CauseChain:
         if not message and not pod.spec.schedulingGates:
             return
         if (advice := await self._advise(pod)) is None:
-            nearest = next((each.text for each in events if each.reason == NEAREST_NODE), "")
+            nearest = next((each.text for each in events if each.reason == NEAREST_NODE_EVENT_REASON), "")
             # The Event ends with a reference to `orchestra why`, which the advice below replaces.
             why = nearest.partition(" See: ")[0] or message or "it has scheduling gates"
             advice = pb.Step(text=sentence(f"no node takes it: {why}"))

@@ -8,7 +8,8 @@ For speed, the fixed costs of the nodes are summed up at compile time. They are 
 that is taken, and once for each iteration of a loop. "Cost" is counted as in Kubernetes, and "work" is
 Orchestra's additional measure of time and memory (see `budget.py`).
 
-NONE is CEL's empty optional, and ABSENT stands for a missing key or value.
+NONE is CEL's empty optional, and ABSENT stands for a missing key or value. `kind_of` returns the name of a
+value's CEL type. ACCUMULATOR is the name of the hidden variable in which a macro collects its result.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -128,27 +129,30 @@ class _Planner:
 
     def _plan_fold(self, node: ExprNode) -> _Planned:
         # `node.name` is the name of the accumulator, and `node.value` has the names of the loop's variables.
-        source, start, condition, step, result = node.args
+        # The child nodes are the collection, the accumulator's first value, the condition for going on, the
+        # expression for the accumulator's next value, and the fold's result.
+        source, start, condition, update, result = node.args
         planned_range = self.plan(source)
         planned_start = self.plan(start)
         outer = self._scope
         accumulator = self._declare(node.name)
         planned_result = self.plan(result)
         slots = [self._declare(name) for name in node.value]
+        # A fold with this placeholder as its loop variable does not loop. It only sets the accumulator.
         if node.value == (UNUSED_VARIABLE,):
             fold_step = _binding_step(accumulator, planned_start.step, planned_result.step)
         else:
-            work = 1 + sum(1 for _ in step.walk()) // _NODES_PER_WORK
-            # The step of `all` is `accumulator && predicate`, and that of `exists` has `||`.
-            is_quantifier = step.is_call("_&&_") or step.is_call("_||_")
-            body = self.plan(step.args[1] if is_quantifier else step)
+            work = 1 + sum(1 for _ in update.walk()) // _NODES_PER_WORK
+            # The update of `all` is `accumulator && predicate`, and that of `exists` has `||`.
+            is_quantifier = update.is_call("_&&_") or update.is_call("_||_")
+            body = self.plan(update.args[1] if is_quantifier else update)
             cost = self.plan(condition).cost + body.cost
             if is_quantifier:
                 # The cost of reading the accumulator, which `body` leaves out.
                 cost += 1
             iterations = _loop_iterations(planned_range.step, slots, cost, work)
             if is_quantifier:
-                fold_step = _quantifier_step(iterations, body.step, decisive=step.is_call("_||_"))
+                fold_step = _quantifier_step(iterations, body.step, decisive=update.is_call("_||_"))
             else:
                 # The accumulator starts as an empty list, an empty map, or for `exists_one` as 0.
                 new_accumulator = {"list": list, "map": dict}.get(start.kind, int)
@@ -310,6 +314,7 @@ def _map_step(steps: list[Step], optional: set[int]) -> Step:
                 value = _unwrap_optional(value)
                 if value is ABSENT:
                     continue
+            # `insert` sets the entry, but raises EvalError if CEL does not allow keys of that type.
             insert(entries, key, value)
         return entries
 

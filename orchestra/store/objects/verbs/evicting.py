@@ -55,7 +55,7 @@ class EvictionCause:
     is_delete: bool = False
 
 
-BY_API = EvictionCause("EvictionByEvictionAPI", "Eviction API: evicting")
+EVICTION_API_CAUSE = EvictionCause("EvictionByEvictionAPI", "Eviction API: evicting")
 
 
 class Evictor:

@@ -23,7 +23,7 @@ from orchestra.store.objects.admission.attributes import ObjectType
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.store.objects.verbs.applying import ApplyingWriter
 from orchestra.store.objects.verbs.deleting import is_dry_run
-from orchestra.store.objects.verbs.evicting import BY_API, EvictionCause
+from orchestra.store.objects.verbs.evicting import EVICTION_API_CAUSE, EvictionCause
 from orchestra.store.objects.verbs.pod_batches import PodSeries
 from orchestra.store.objects.writes.operations import BindWrite, PhaseChangeWrite, UpdateWrite
 
@@ -71,7 +71,7 @@ class PodWriter(ApplyingWriter):
         namespace: str,
         name: str,
         options: meta.DeleteOptions | None = None,
-        cause: EvictionCause = BY_API,
+        cause: EvictionCause = EVICTION_API_CAUSE,
         *,
         write_options: WriteOptions = DEFAULT_OPTIONS,
     ) -> tuple[core.Pod, bool]:
