@@ -81,7 +81,7 @@ class Rebooter:
         ]
 
     def take(self, request: wire.Reboot) -> None:
-        """Accepts a request to reboot.
+        """Accepts the master's request to reboot, which is a protobuf message.
 
         The master repeats a request until the machine is back. So each request counts only once, and only
         during the boot whose id it names.
@@ -103,6 +103,7 @@ class Rebooter:
                 self._requested.clear()
                 reboot_id = self._id
                 why = await self._run_command()
+                # The message includes the request's id, so that the controller knows which reboot has failed.
                 self._failure = failure_message(reboot_id, why) if why else ""
             self._is_required = self._required.exists()
             if (self._failure, self._is_required) != before:

@@ -2,9 +2,10 @@
 
 Start with `server.py`, which puts the services on one port. Most other modules implement one service of
 `protos/orchestra/pb`: `objects.py` reads, watches and writes Kubernetes objects, and `agent_service.py` is
-what the node agents call. `security` has the permissions that each method needs, and the services that manage
-credentials.
+what the node agents call. The subpackage `security` has the permissions that each method needs, and the
+services that manage credentials.
 
 The services are thin adapters. The logic that they share with the REST API is in `orchestra.api.requests` and
-in the ObjectStore. A handler may return a response as `bytes`, which are sent as they are.
+in `ObjectStore`, which admits, validates and stores Kubernetes objects. A handler may return a response as
+`bytes`, which are sent as they are.
 """

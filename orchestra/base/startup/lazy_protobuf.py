@@ -10,7 +10,8 @@ _MODULE = "python_message"
 def defer_python_messages() -> None:
     """Defers the import of the pure Python implementation until its first use, which usually never comes.
 
-    The import takes 0.8 MB, and a tenth of a short command's time. Only an entry point may call this.
+    The import takes 0.8 MB, and a tenth of a short command's time. This changes `sys.modules` for the whole
+    process, so only a program's entry point may call it, and no library code.
     """
     name = f"{_PACKAGE}.{_MODULE}"
     spec = None if name in sys.modules else find_spec(name)

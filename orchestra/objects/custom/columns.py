@@ -1,6 +1,7 @@
-"""Builds the table that `kubectl get` shows for a custom kind, from a version's `additionalPrinterColumns`.
+"""Builds the table that `kubectl get` shows for a custom kind, from its CRD's `additionalPrinterColumns`.
 
-The master's Table responses and Orchestra's own command line both use it.
+Each version of the CRD has its own columns. The API server's Table responses and Orchestra's own command line
+both use this module.
 
 Source: k8s.io/apiextensions-apiserver/pkg/registry/customresource/tableconvertor.
 """
@@ -29,7 +30,7 @@ Column = apiextensions.CustomResourceColumnDefinition
 PATH_CHARS_MAX: Final = 1024
 COLUMNS_MAX: Final = 256
 # The JSONPath searches of one row may visit this many values per column, plus four per byte of the object.
-# The second part is at most _STEPS_MAX.
+# Each visit is a "step". The second part is at most _STEPS_MAX.
 _STEPS_PER_COLUMN: Final = 16
 _STEPS_MAX: Final = 50_000
 # Once a row's text exceeds the size of its object by this much, the remaining cells stay empty.
@@ -68,13 +69,14 @@ class Columns:
         served = copy_of(with_expanded_fields(obj) if self._needs_managed_fields else obj)
         if not self._needs_managed_fields:
             served.metadata.ClearField("managedFields")
+        # `served_json` converts the object to a dict, with the fields that Kubernetes' API server writes.
         document = {"apiVersion": obj.apiVersion, "kind": obj.kind, **served_json(served)}
         size = obj.ByteSize()
         search = jsonpath.Search(_STEPS_PER_COLUMN * len(self._columns) + min(4 * size, _STEPS_MAX))
         cells: list[Any] = [obj.metadata.name]
         characters_left = size + _ROW_CHARS_MAX
-        for type_, steps in self._columns:
-            found = search.find(steps, document) if steps is not None and characters_left > 0 else []
+        for type_, path in self._columns:
+            found = search.find(path, document) if path is not None and characters_left > 0 else []
             cell = _cell(type_, found[0], now_ns) if found else None
             cells.append(cell)
             if isinstance(cell, str):

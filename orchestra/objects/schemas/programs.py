@@ -1,8 +1,11 @@
 """Compiles the CEL validation rules (`x-kubernetes-validations`) of a custom resource's schema.
 
-`checks/costs.py` calls it when a definition is written, and `rules.py` when an object is validated. The
-result is cached in the `node`, which is the compiled schema of one value. Compilation is charged to the
-validation's budget in "steps" of about a microsecond each (see `work_limit.py`).
+`checks/costs.py` calls it when a CustomResourceDefinition is written, and `rules.py` when an object is
+validated. The result is cached in the `node`, which is the compiled schema of one value. Compilation is
+charged to the validation's budget in "steps" of about a microsecond each (see `work_limit.py`).
+
+A node's `map_values` is the schema in `additionalProperties`, its `constraints` are the keywords that limit a
+value, such as maxLength, and its `has_rules` is whether it or any descendant has rules.
 """
 
 from collections.abc import Mapping
@@ -84,6 +87,7 @@ def _compile(
         expression: str, result_type: cel.CelType, error_prefix: str, type_error: str
     ) -> cel.Program | str:
         try:
+            # The literal regular expressions in the expression are compiled too, and charged to the budget.
             with patterns.charged_to(budget.spend_on_pattern):
                 result = environment.compile(expression)
         except cel.CompileError as error:

@@ -1,9 +1,14 @@
 """Validates a custom object against all keywords of its OpenAPI schema, except the CEL rules.
 
-`CustomSchema.validate` calls it. A `node` is the compiled schema of a value, a `link` is the value's path,
-`old` is its value before the update (or ABSENT), and a "fault" is an error that is not formatted yet. As in
-Kubernetes, the faults of a value that an update leaves unchanged are dropped ("ratcheting"). In a fault's
-text, PATH is a placeholder for the formatted path.
+`CustomSchema.validate` calls it. A `node` is the compiled schema of a value. Its `python_types` are the types
+that the value may have (any, if empty), its `map_values` is the schema in `additionalProperties`, and its
+`constraints` are the keywords that limit the value, such as format, enum and anyOf. A `link` is the value's
+path: a pair of the parent's link and a key or index, or None for the root. `old` is the value before the
+update, or ABSENT.
+
+A "fault" is an error that is not formatted yet. It has a link, a Kubernetes cause type such as INVALID
+(FieldValueInvalid), the value to show, and a text, in which PATH is a placeholder for the formatted path. As
+in Kubernetes, the faults of a value that an update leaves unchanged are dropped ("ratcheting").
 
 Time is charged to the validation's budget with `_spend`, in "steps" of about a microsecond. The small numbers
 in those calls approximate the time of each operation.
@@ -81,6 +86,7 @@ class Validator:
         # The number of faults, including those beyond FAULTS_MAX that `faults` does not hold.
         self._fault_count = 0
         self._spend = budget.spend
+        # Matches strings against the regular expressions of the keyword `pattern`.
         self._matcher = PatternMatcher(budget)
 
     def check(self, node: SchemaNode, value: Any, link: PathLink, old: Any = ABSENT) -> None:
@@ -121,11 +127,12 @@ class Validator:
     def _check_type_mismatch(self, node: SchemaNode, value: Any, link: PathLink) -> None:
         """Reports a value of an unexpected Python type, unless it is an allowed null or a whole float."""
         kind = type(value)
+        # Up to EXACT_FLOAT_MAX, a float can represent every integer exactly.
         is_whole = kind is float and value.is_integer() and abs(value) <= EXACT_FLOAT_MAX
         if (value is None and node.nullable) or (is_whole and int in node.python_types):
             return
         if value is not None and kind not in (str, list) and format_check(node.constraints.format):
-            # If the schema has a format, Kubernetes' message names that, and the Go type of the value.
+            # If the schema has a known format, Kubernetes' message names that, and the Go type of the value.
             self._add(
                 wrong_type_fault(
                     link, node.constraints.format, {int: "int64", float: "float64"}.get(kind, "")
@@ -181,6 +188,7 @@ class Validator:
             for index, item in enumerate(value):
                 self.check(child, item, (link, index))
         else:
+            # Only the items of a list of the type map have an old value: the old item with the same keys.
             for index, old_item in enumerate(old_items(node, value, old)):
                 self.check(child, value[index], (link, index), old_item)
         if node.list_type != "atomic" and len(self.duplicates) < FAULTS_MAX:
@@ -320,6 +328,7 @@ class Validator:
         )
 
     def _add_combinator_fault(self, link: PathLink, requirement: str, causes: list[SchemaFault]) -> None:
+        """Adds the fault of a failed allOf, anyOf, oneOf or not, and then the faults that explain it."""
         for fault in (CombinatorFault(link, INVALID, "", ('"', PATH, '" must ', requirement)), *causes):
             self._add(fault)
 

@@ -11,6 +11,9 @@ package is layered: each row below imports only the rows under it.
     admission/, watches/   admission plugins, webhooks and policies; watches and the watch cache
     allocators/, lists/    cluster IPs and node ports; selectors and pagination
     the other modules      write options, user identities, the stored encoding, and access to the store
+
+A list returns an `ObjectPage`, or an `EncodedPage` if its objects are not decoded. An `ObjectWatch` delivers
+its events in batches (`ObjectBatch`), each with the events of one or more whole revisions of the store.
 """
 
 from orchestra.store.objects.lists.lister import EncodedPage, ObjectPage

@@ -1,10 +1,10 @@
-"""Computes how overlayfs merges the unpacked layers of an image. `jobs.py` calls it.
+"""Computes how overlayfs merges the unpacked layers of an image, for the process that pulls images.
 
 `make_directory_fixup_layer` corrects the owners and modes of merged directories, and `flatten` merges layers
 into one directory without a mount.
 
 A *stack* is an image's list of layers, the base first. A layer *implies* a directory if its tar archive has
-entries inside the directory, but no entry for the directory itself.
+entries inside the directory, but no entry for the directory itself. "Attributes" are extended attributes.
 """
 
 import itertools
@@ -37,7 +37,7 @@ class UnpackedLayer(NamedTuple):
 def read_layer(folder: Path) -> UnpackedLayer:
     """Reads the metadata of the layer in this folder. Raises: OSError.
 
-    A layer that release 0.4.0 has unpacked may lack the lists of directories.
+    A layer that Orchestra 0.4.0 has unpacked may lack the lists of directories.
     """
     metadata = json.loads((folder / METADATA_FILE).read_bytes())
     directories = (frozenset(metadata.get(key, ())) for key in ("implied", "with_whiteouts"))
@@ -110,6 +110,8 @@ def _look_up(parent_entry: _LayerEntry, name: str) -> _LayerEntry | None:
     try:
         mode = os.lstat(root + path).st_mode
         if stat.S_ISLNK(mode):
+            # The last two arguments say that no path is known to be a real directory, and that the work is
+            # not limited. LayerRejected means that the links cannot be resolved.
             resolved = resolve_links(
                 os.fsencode(root), os.fsencode(path), directories=(), count_work=lambda: None
             )

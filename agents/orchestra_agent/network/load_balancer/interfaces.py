@@ -29,14 +29,15 @@ class Interfaces:
         with rtnetlink.Rtnetlink() as kernel:
             links = {link.ifindex: link for link in kernel.links() if link.is_ethernet}
             routes = [route for route in kernel.routes() if not route.to.is_link_local]
-        # A directly connected network (`to`) has a route without a gateway (`via`). Default routes and
-        # Orchestra's own routes to pods do not count.
+        # A directly connected network (`to`) has a route without a gateway (`via`). Default routes do not
+        # count, nor do Orchestra's own routes to pods, which have their own routing protocol number.
         networks = tuple(
             (route.to, links[route.link])
             for route in sorted(routes, key=lambda route: (-route.to.prefixlen, route.metric))
             if (route.kind, route.table, route.via) == (rtnetlink.UNICAST, rtnetlink.MAIN_TABLE, None)
             if route.link in links and route.to.prefixlen and route.protocol != rtnetlink.ORCHESTRA_PROTOCOL
         )
+        # The kernel has a route of the type `local` for each of the machine's own addresses.
         local = (route.to.network_address for route in routes if route.kind == rtnetlink.LOCAL)
         return cls(networks, frozenset(ip for ip in local if any(ip in network for network, _ in networks)))
 

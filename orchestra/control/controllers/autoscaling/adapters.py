@@ -4,6 +4,9 @@ These metrics come from *adapters*, such as prometheus-adapter: aggregated API s
 custom.metrics.k8s.io and external.metrics.k8s.io. Each metric is polled by its own task, and a reconcile only
 takes the latest readings. So an adapter that hangs delays no reconcile, and no other metric of the same
 autoscaler.
+
+A `Key` is an autoscaler's namespace and name. A `MetricReading` has the time of a request, and either its
+values or an error message.
 """
 
 import asyncio
@@ -35,8 +38,8 @@ from orchestra.store.objects.extension_client import (
 _VERSIONS: Final = {"custom": ("v1beta2", "v1beta1"), "external": ("v1beta1",)}
 _CALL_SECONDS: Final = 10.0
 _ANSWER_BYTES_MAX: Final = 8 << 20
-# Polling tasks start this far apart, so that a new leader does not send all its requests to an adapter at
-# once.
+# Polling tasks start this far apart, so that a master that has just taken over the controllers does not send
+# all its requests to an adapter at once.
 _SPACING_SECONDS: Final = 0.005
 
 
@@ -68,6 +71,7 @@ class AdapterPoller:
         # The client for requests to aggregated API servers.
         self._remote = context.objects.remote
         self._clock = context.clock
+        # Finds the API resource, and so the plural name, of a kind that an autoscaler refers to.
         self._targets = targets
         self._on_reading = on_reading
         self._polls: dict[Key, dict[MetricQuery, _Poll]] = {}
@@ -115,6 +119,7 @@ class AdapterPoller:
                     asked_ns, (), f"unable to fetch metrics from {api} metrics API: {error}"
                 )
             self._on_reading(key)
+            # This is Kubernetes' period for autoscaling decisions, 15 seconds.
             await asyncio.sleep(SYNC_SECONDS)
 
     def _service(self, api: str) -> apiregistration.APIService:

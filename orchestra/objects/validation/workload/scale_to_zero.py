@@ -38,6 +38,7 @@ SLEEPING_KINDS: Final[tuple[Kind[ScalableObject], ...]] = (
     REPLICATION_CONTROLLER,
 )
 _IDLE_NS_MIN: Final = 10 * NS_PER_MS
+# `lazy_pattern` is like `re.compile`, but compiles at the first use.
 _DAYS: Final = lazy_pattern(r"([0-9]{1,5})d(.*)")
 _ADVICE: Final = "put it into metadata.annotations of"
 _WORKLOADS: Final = "a Deployment, StatefulSet, ReplicaSet or ReplicationController"
@@ -54,6 +55,7 @@ def parse_idle_ns(text: str) -> int:
 def validate_sleeping(errors: FieldErrors, obj: ApiObject) -> None:
     """Checks the annotations of a workload that can sleep."""
     annotations = obj.metadata.annotations
+    # `parse_replicas` returns 0 for a text that is not a number.
     if ASLEEP in annotations and not parse_replicas(annotations[ASLEEP]):
         why = "must be the number of replicas with which the workload wakes"
         errors.invalid(f"metadata.annotations[{ASLEEP}]", annotations[ASLEEP], why)
@@ -77,7 +79,10 @@ def validate_sleeping(errors: FieldErrors, obj: ApiObject) -> None:
 
 
 def sleeping_warnings(obj: ApiObject, template: core.PodTemplateSpec | None = None) -> Iterator[Violation]:
-    """Warns of a SLEEP_AFTER annotation that is misspelled, or is in a place where it has no effect."""
+    """Warns of a SLEEP_AFTER annotation that is misspelled, or is in a place where it has no effect.
+
+    Each warning has a field's path and a message. `template` is the object's pod template, if it has one.
+    """
     kind = kind_of(obj)
     if kind in SLEEPING_KINDS:
         target = f"the {kind.kind} itself"

@@ -23,6 +23,7 @@ from orchestra_agent.runtime.spawner.control_groups.cgroup_view import Hierarchi
 from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.state import Serializable
 
+# This replaces `typing.TYPE_CHECKING`, so that the spawner (the containers' parent process) stays small.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import ClassVar, Self
@@ -62,8 +63,9 @@ def weight_of(shares: int) -> int:
 class Cgroups(Serializable):
     """The cgroups of one node. A `group` is a path below the node's cgroup: `POD` or `POD/CONTAINER.RUN`."""
 
-    # The names in the state that the spawner (the containers' parent process) hands over at its upgrade.
-    # PARTS lists the attributes that have state of their own. See `state.py`.
+    # When the spawner is upgraded, it hands its state to its successor, which restores this object into the
+    # result of `empty`. STATE_NAME and STATE_FIELDS are the older names that the class and some attributes
+    # have in that state. PARTS lists the attributes that have state of their own. See `state.py`.
     STATE_NAME = "Groups"
     STATE_FIELDS: ClassVar = {"missing": "why_not", "can_fork_into": "bears", "_node_groups": "_places"}
     PARTS = ("hierarchies",)
@@ -83,7 +85,8 @@ class Cgroups(Serializable):
         self._devices = ""
         # The groups of the containers that share the cgroup _DEFAULT_DEVICES in that controller.
         self._share_devices: set[str] = set()
-        # All hierarchies of the machine, including those that enforce no limits.
+        # All hierarchies of the machine, including those that enforce no limits, such as cpuset. Some
+        # containers get a cgroup in those too.
         self.hierarchies = Hierarchies()
 
     @classmethod
@@ -94,6 +97,7 @@ class Cgroups(Serializable):
     def create(cls, node_tag: int, proc: str = "/proc/self", version: int = 0) -> Self:
         """Creates the node's cgroup. Tests may pass another `proc` directory, and force a cgroup version."""
         cgroups = cls()
+        # By controller ("" for v2): the hierarchy's mount point, and the directory of the agent's cgroup.
         agent_groups = cgroupfs.own_groups(proc)
         v1 = {
             controller: group
@@ -129,7 +133,8 @@ class Cgroups(Serializable):
                 self._node_groups[controller] = f"{group}/{name}"
                 self._controllers.append(controller)
         self.version = 1 if self._node_groups else 0
-        # No limit depends on the freezer, and the volume copier can pause a pod without it.
+        # No limit depends on the freezer. It only pauses a pod while its volume is copied to another node,
+        # and that works without it too.
         if missing := [controller for controller in missing if controller != "freezer"]:
             self.missing = f"no {', '.join(missing)} controller: {why}"
 
@@ -165,9 +170,10 @@ class Cgroups(Serializable):
     def find_other_hierarchies(self, node_tag: int) -> None:
         """Finds the hierarchies that enforce no limits.
 
-        `deny_devices` needs the devices controller of v1, and containers that run an image see the
-        hierarchies.
+        `deny_devices` needs the devices controller of v1. And a container whose root file system is an image,
+        and not the node's, sees its cgroup of each hierarchy at /sys/fs/cgroup.
         """
+        # `every` includes the hierarchies that Orchestra does not use for limits.
         own = cgroupfs.own_groups("/proc/self", every=True)
         self.hierarchies.find(own, self._node_groups, node_group(node_tag))
         if self.version != 2 and not self._devices and cgroupfs.DEVICES in own:
@@ -242,6 +248,7 @@ class Cgroups(Serializable):
     def limit(self, group: str, limits: LimitValues) -> None:
         """Sets the limits that are in the mapping, and leaves the others. 0 means no limit.
 
+        The CPU values are in thousandths of a core, and the memory is in bytes.
         Raises: OSError, with EBUSY when more memory is in use than the new limit.
         """
         if not self.version:
@@ -348,8 +355,8 @@ class Cgroups(Serializable):
     def thaw(self, group: str) -> None:
         """Thaws a container, because in cgroup v1 a frozen process does not die.
 
-        The volume copier may have frozen its cgroup, and a container engine in it may have frozen child
-        cgroups.
+        Its cgroup may have been frozen for the copying of a volume, and a container engine in it may have
+        frozen child cgroups.
         """
         if freezer := self._node_groups.get("freezer"):
             for folder, _, _ in os.walk(f"{freezer}/{group}"):
