@@ -38,8 +38,12 @@ _WELCOME_TAG: Final = b"\x0a"
 
 @dataclass(slots=True)
 class _LeaderConnection:
-    """A connection to the leader. Held sessions get connections of their own, so logs cannot delay them."""
+    """A connection to the leader.
 
+    Held sessions get connections of their own, so that forwarded container logs cannot delay them.
+    """
+
+    # The gRPC client that forwards calls to the current leader.
     forwarding: Forwarding
     # The number of sessions that use the connection now.
     sessions: int = 0
@@ -87,6 +91,7 @@ class _RelayedSession:
         message = agent.MasterMessage.FromString(encoded)
         # A Welcome without this field only updates other settings, and leaves the intervals as they are.
         if message.welcome.heartbeat_interval_ms:
+            # `origin()` is the connection on which the agent's call has arrived.
             self.context.origin().keepalive = keepalive_of(message.welcome.pace)
         if not self.is_held:
             message.welcome.relayed_to = self.leader.address
@@ -123,6 +128,7 @@ class AgentRelay:
         A former leader that has lost power cannot end them itself.
         """
         outdated = (each for each in self._sessions if each.leader != leader)
+        # Cancels them a batch at a time, so that the agents do not all call the new leader at once.
         call_in_batches(outdated, _RelayedSession.cancel_as_outdated, LONG_PAUSE_SECONDS)
 
     def _available_connection(self) -> _LeaderConnection:
@@ -143,6 +149,7 @@ class AgentRelay:
         connection = self._available_connection() if is_held else _LeaderConnection(self._forwarding)
         connection.sessions += 1
         try:
+            # The second argument is gRPC metadata, which tells the leader that the session is held.
             async with connection.forwarding.session(
                 context, ((RELAY_VIA_FOLLOWER, "true"),) if is_held else ()
             ) as call:

@@ -3,7 +3,7 @@
 The kubeconfig gets three "entries" (a cluster, a user and a context) for the cluster that the command line is
 configured for. `cli/kubeconfig` builds and merges them. A cluster with several masters (control plane
 servers) and no common address needs a "forwarder": a local process that passes kubectl's connections to a
-ready master.
+ready master. A `Session` is one run of a command, with its flags (`options`), its API client and its output.
 """
 
 import os
@@ -33,22 +33,28 @@ async def write_kubeconfig(session: Session) -> int:
     # This is a context of Orchestra's own configuration file, not of a kubeconfig.
     context_name, context = _context_in_use(session)
     name = options.name or (f"orchestra-{context_name}" if context_name else default_name(first_server))
-    # Stored with the entries, so that they can be rebuilt when the cluster is replaced by a new one.
+    # This records how the entries were generated. It is stored with them, so that they can be generated again
+    # when the cluster is deleted and created again.
     origin = Origin(
         local_master=first_server if is_loopback(first_server) else "",
+        # The context from which the credentials were taken, if any.
         context=context_name if context.token and context.token == credentials.token else "",
+        # With --direct, the entries name only the first master. --master gives the masters' addresses.
         direct=options.direct,
         masters=tuple(masters) if options.master else (),
     )
+    # `built.notes` are sentences for the user about where the kubeconfig works, and what it depends on.
     built = await build_entries(session.client, credentials, masters, name, origin, session.warn)
     namespace = settings.namespace if settings.is_namespace_explicit else context.namespace
     entries = built.entries._replace(namespace=namespace)
     if options.kubeconfig == "-":
+        # None stands for an empty kubeconfig.
         session.write(yaml_text(with_entries(None, entries)))
         if built.needs_forwarder:
             session.warn_all(built.notes)
         return 0
     path = options.kubeconfig or default_path(os.environ)
+    # The remarks are further sentences for the user, such as how to switch back to the previous context.
     remarks = merge_into(path, entries, overwrite=options.overwrite)
     as_user = f', as the user "{built.user}"' if built.user else ""
     for line in (f'Context "{name}" is in use in {path}{as_user}.', *built.notes, *remarks):

@@ -1,8 +1,10 @@
 """The checks of a single machine, which `orchestra doctor` and `orchestra fleet up` share.
 
-Each check is a pure function of the machine's facts and its purpose: the roles ("master", "agent") that it is
-meant to have, with their flags. A check yields findings. Each has a problem, a remedy, whether the problem is
-fatal, and optionally a shell script that `--fix` runs.
+`orchestra fleet up` installs a cluster on a "fleet", a list of hosts that it reaches over SSH.
+
+Each check is a pure function of the machine's facts (what a shell script has found out about it) and its
+purpose: the roles ("master", "agent") that it is meant to have, with their flags. A check yields findings.
+Each has a problem, a remedy, whether the problem is fatal, and optionally a shell script that `--fix` runs.
 """
 
 import shlex
@@ -51,11 +53,13 @@ def host_findings(facts: MachineFacts, purpose: MachinePurpose) -> list[Finding]
     found = [
         *_port_findings(facts, purpose),
         *_data_disk_findings(facts, purpose),
+        # The problems of the clock that show without comparing it with another machine's.
         *own_clock_findings(facts, is_master=MASTER in purpose.roles),
     ]
     found += _advertised_address_findings(facts, purpose)
     if AGENT in purpose.roles:
         found += [*_architecture_findings(facts), *_cgroup_findings(facts)]
+    # Whether the machine's pods are meant to get their own IP addresses, and not use the host's network.
     if purpose.has_pod_network:
         found += [*_network_tool_findings(facts), *_firewall_findings(facts)]
     return worst_first(found)
@@ -117,7 +121,8 @@ def _port_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterator[Fin
         program = facts.ports.get((port.protocol, port.number))
         if program is None:
             continue
-        # An empty name means that the port is in use, but its program is unknown.
+        # An empty name means that the port is in use, but its program is unknown. `port.use` names the part
+        # of Orchestra that needs the port.
         problem = f"{program or 'something else'} has {port}, which {port.use} needs"
         if port == VXLAN_PORT:
             # This is not fatal: nodes on one network need no VXLAN, and VXLAN devices can share the port.
@@ -198,7 +203,9 @@ def _network_tool_findings(facts: MachineFacts) -> Iterator[Finding]:
 
 def _firewall_findings(facts: MachineFacts) -> Iterator[Finding]:
     """Yields a finding for each firewall tool whose rules drop pods' packets."""
-    # Chains of iptables, Docker and ufw are ignored, because the agent adds its own rules to them.
+    # `facts.firewalls` has the chains that drop packets by default. A chain's `owner` is the tool that
+    # manages it, and `has_pod_rule` is whether its table already has a rule for pods' traffic. Chains of
+    # iptables, Docker and ufw are ignored, because the agent adds its own rules to them.
     closed = [
         each for each in facts.firewalls if each.owner in ("nftables", "firewalld") and not each.has_pod_rule
     ]

@@ -1,8 +1,9 @@
 """Checks the numbers and strings of a custom object against constraints such as `maximum` and `pattern`.
 
-`validating.py` calls it. A `link` is the value's path, and a "fault" is an error that is not formatted yet.
-The messages are Kubernetes'. In their parts, PATH is a placeholder for the formatted path. Time is charged to
-the validation's budget in "steps" of about a microsecond.
+`validating.py` calls it. A `link` is the value's path, and a "fault" is an error that is not formatted yet. A
+`SchemaFault` has the link, Kubernetes' cause type, the value, and Kubernetes' message. The message may be a
+tuple of parts to concatenate, in which PATH is a placeholder for the formatted path. Time is charged to the
+validation's budget in "steps" of about a microsecond.
 """
 
 from collections.abc import Iterator
@@ -38,7 +39,9 @@ class PatternMatcher:
         if pattern is None:
             if len(self._compiled) >= _PATTERNS_KEPT_MAX:
                 self._compiled.clear()
+            # The second argument is called to charge the time of compiling.
             pattern = self._compiled[source] = patterns.compile_pattern(source, self._budget.spend_on_pattern)
+        # A pattern's `size` is its number of RE2 instructions.
         self._budget.spend(3 + pattern.size * len(text) // _INSTRUCTIONS_PER_STEP)
         return pattern.search(text)
 
@@ -110,7 +113,8 @@ def _is_multiple(value: float, factor: float) -> bool:
         return value % factor == 0
     # An integer beyond the range of a float cannot be divided. It then counts as no multiple.
     times = value / factor if abs(value) < 1e308 else 1e308
-    # The tolerance is Kubernetes': 0.3 is a multiple of 0.1.
+    # The tolerance is Kubernetes': 0.3 is a multiple of 0.1. Up to EXACT_FLOAT_MAX, a float can represent
+    # every integer.
     return abs(times) <= EXACT_FLOAT_MAX and abs(times - round(times)) <= 2e-9 * abs(times)
 
 

@@ -15,9 +15,10 @@ from orchestra.store.mvcc.retention import Retention, plan_compaction
 
 
 class MemoryStore(LocalStore):
-    """A Store in memory.
+    """A Store in memory. Its base class reads from the state machine, and proposes writes to a command log.
 
     Leases expire when the caller advances the clock and calls `expire_due`, or automatically during `run`.
+    retention: how much history compaction keeps.
     machine: the initial state, for instance from a backup; None for an empty store.
     """
 
@@ -43,16 +44,18 @@ class MemoryStore(LocalStore):
     async def close(self) -> None:
         """Closes the store and its watches."""
         self._log.closed = True
+        # Ends every watch with StoreUnavailable.
         self.fail("the store is closed")
 
 
 class _ImmediateLog:
-    """A CommandProposer that applies commands immediately, and compacts as the Raft leader would."""
+    """Replaces the Raft log: it applies commands immediately, and compacts as the Raft leader would."""
 
     def __init__(
         self, store: LocalStore, machine: KvStateMachine, clock: Clock, retention: Retention
     ) -> None:
         self.closed = False
+        # Tracks the deadlines of the leases, and proposes their expiry.
         self.leases = Lessor(machine, clock, self.propose)
         self._store = store
         self._machine = machine

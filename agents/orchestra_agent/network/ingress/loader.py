@@ -1,8 +1,10 @@
 """Loads and starts the manager of the ingress proxy (HAProxy) when the node gets its first route.
 
 This is the only module of the package that an agent without routes imports. The agent passes every batch of
-updates from the master (an `Orders` message) through it. The manager's `pieces` are the node's copy of the
-routes: listening ports, host names with their rules, and certificates.
+updates from the master (an `Orders` message) through it. "Routes" are the proxy's configuration, which the
+master derives from Ingresses and Gateway API objects: listening ports, host names with their rules, and
+certificates. The manager's `pieces` are the node's copy of them, and `pieces.start_list()` announces that the
+master's full list follows.
 """
 
 import asyncio
@@ -25,7 +27,14 @@ if TYPE_CHECKING:
 
 
 class IngressLoader:
-    """Passes the master's updates on to an `IngressManager`, which it creates when it is first needed."""
+    """Passes the master's updates on to an `IngressManager`, which it creates when it is first needed.
+
+    context: the agent's settings, the facts of its node, and its container runtime.
+    registry: iterates over the node's workers, each of which runs one pod.
+    save_routes: stores the routes on disk, for the next start of the agent.
+    outbox: the queue of reports to the master.
+    scale_to_zero: the agent's component that wakes workloads which are scaled to zero.
+    """
 
     def __init__(
         self,
@@ -52,7 +61,8 @@ class IngressLoader:
     ) -> None:
         """Resumes with the routes stored on disk. Call it once the agent has taken over the running pods.
 
-        start_pod: starts a static pod. record: records an Event about the node.
+        start_pod: starts a static pod.
+        record: records an Event. Its first argument is the involved object, where None stands for the node.
         """
         self._supervisor = supervisor
         self._start_pod = start_pod

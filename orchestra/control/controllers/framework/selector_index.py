@@ -36,6 +36,7 @@ Handler = Callable[[_Key, core.Pod | None, core.Pod | None], None]
 class _Group:
     """The pods of a namespace that have the same labels."""
 
+    # Pairs of key and value, sorted by key.
     labels: Labels
     # The names of the pods.
     names: dict[str, None] = field(default_factory=dict)
@@ -179,6 +180,7 @@ class ControllerSelectors:
             return
         if before is not None:
             self._shared.remove(self._selections.pop(key))
+        # `nothing` is true for the selector NOTHING.
         if not selector.nothing:
             self._selections[key] = self._shared.add(key, selector, self._handler)
 

@@ -75,6 +75,8 @@ class EtcdEndpoint:
 class EtcdConnection:
     """The endpoints of all members of the cluster. Requests go to one of them until it fails.
 
+    `access` has the TLS settings and the credentials. The default is no TLS and no login.
+
     Needs a running event loop. Raises: UsageError for an invalid address.
     """
 
@@ -109,6 +111,7 @@ class EtcdConnection:
         """
         if len(self._endpoints) > 1 and not self.endpoint.channel.is_connected:
             candidates = [*self._endpoints[self._current :], *self._endpoints[: self._current]]
+            # `connected` is a coroutine function that returns once its channel is connected.
             attempts = [endpoint.channel.connected for endpoint in candidates]
             try:
                 async with asyncio.timeout(ATTEMPT_SECONDS):
@@ -169,6 +172,7 @@ class EtcdConnection:
                 )
             except CallError as error:
                 self.check_open()
+                # If the error says that the auth token is stale, log in again and retry.
                 if logins < LOGINS_MAX and self.login.invalidate_if_stale(error.details):
                     logins += 1
                     continue
@@ -179,7 +183,8 @@ class EtcdConnection:
                 # Try every member once without a pause, and then back off.
                 wait_seconds = 0.0 if tried < len(self._endpoints) else backoff.next_ms() / 1000
                 too_late = loop.time() + wait_seconds >= deadline
-                # The last attempt may time out before it connects. An earlier error then explains more.
+                # The last attempt may time out before it connects, so that `sent` is false. An earlier error
+                # then explains more.
                 if failure is None or error.sent or error.code is not Code.DEADLINE_EXCEEDED:
                     failure = store_error(error, endpoint.address, request)
                 # If the login failed, the request itself was never sent.

@@ -60,7 +60,7 @@ class BackendSpec(NamedTuple):
 
     # The lines of its configuration section.
     rules: str = ""
-    # The Service port to which it forwards, or None if it answers by itself.
+    # The Service's namespace, name and port to which it forwards, or None if it answers by itself.
     service: ServicePort | None = None
     protocol: int = routes.Backend.HTTP
 
@@ -158,7 +158,7 @@ def if_host_has_port(port: int) -> str:
 
 
 def fixed_response_backend(rule: routes.Rule) -> tuple[BackendSpec, str]:
-    """Returns the backend that sends a rule's fixed response, and a suffix for its key in map entries.
+    """Returns the backend that sends a rule's fixed response (`answer`), and a suffix for its key in the map.
 
     The suffix is ":" and the response's text in base64, so that a new text needs no new backend. It is "" if
     the backend itself has the text. Raises: UnservableRule.
@@ -220,8 +220,8 @@ def _changeable_header(name: str) -> str:
 
 
 NOT_FOUND: Final = BackendSpec(section(["http-request deny deny_status 404"]))
-# A running HAProxy cannot get new backends, so each configuration has spare ones. This is their minimum
-# number for each common section body.
+# A running HAProxy cannot get new backends, so each configuration has unused ones that new routes can take
+# without a reload. This is their minimum number for each common section body.
 MIN_SPARE_BACKENDS: Final = {"": 64, section(_grpc_errors(routes.Rule(grpc=True))): 8, _RELEASED_RULES: 16}
 
 
