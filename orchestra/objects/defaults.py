@@ -77,6 +77,8 @@ def _set_pod_resource_defaults(spec: core.PodSpec) -> None:
     from orchestra.objects.quantity import quantity_of_bytes, quantity_of_milli
 
     try:
+        # By resource, the largest total of the containers that run at the same time, including init
+        # containers and sidecars. CPU is in millicores.
         request_sums = containers_amounts(spec, "requests")
         limit_sums = containers_amounts(spec, "limits")
     except ValueError:
@@ -91,6 +93,7 @@ def _set_pod_resource_defaults(spec: core.PodSpec) -> None:
         if limits and name in request_sums and name not in requests:
             requests[name].string = str(quantity(request_sums[name]))
     for name, limit in limits.items():
+        # Only CPU, memory and huge pages are allowed at pod level.
         if name not in requests and is_pod_level(name):
             requests[name].CopyFrom(limit)
 

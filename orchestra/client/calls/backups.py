@@ -1,8 +1,9 @@
 """The methods of `Client` for the bulk data in a cluster backup: container images and volume contents.
 
 The images are those that users have pushed to the registry built into the masters (API servers). The API
-objects of a backup come from `Client.snapshot`. An `Endpoint` is the gRPC channel to one master, which counts
-its open calls with `call_began` and `call_ended`.
+objects of a backup come from `Client.snapshot`, which is unrelated to the snapshots of volumes here. An
+`Endpoint` is the gRPC channel to one master, which counts its open calls with `call_began` and `call_ended`.
+`Connection.endpoint` picks one, and takes the retry state of a new call, which `attempts()` creates.
 """
 
 import asyncio
@@ -49,6 +50,7 @@ class BackupCalls:
         answer: pb.HasVolumeResponse = await self._connection.unary(
             lambda endpoint: _backups(endpoint).HasVolume,
             pb.HasVolumeRequest(volume=volume),
+            # The call changes nothing, so it may be retried. It has the connection's default timeout.
             write=False,
             timeout=None,
         )

@@ -1,7 +1,8 @@
-"""Adds the `default` values of a custom resource's schema to an object, for `CustomSchema.default`.
+"""Adds the `default` values of a custom resource's schema to an object. `schema.py` calls it.
 
-A `node` is the compiled schema of a value. The "weight" of a default is about the number of JSON values in it
-(see `values.weight`).
+A `node` is the compiled schema of a value. Its `map_values` is the schema in `additionalProperties`, and its
+`has_defaults` is whether any of its descendants has a default. The "weight" of a default is about the number
+of JSON values in it (see `values.weight`).
 """
 
 from typing import Any, Final

@@ -4,11 +4,12 @@ Orchestra's own path leads to the offending value, so that the command line can 
 Kubernetes often names the enclosing list or map instead, and has a few paths that are not fields at all.
 Programs compare the causes in an error's Status with Kubernetes', so REST clients get Kubernetes' version.
 
-A rule states both paths where it creates the violation (`FieldErrors.with_kubernetes_path`). The write path
-in `orchestra.store.objects` selects Kubernetes' version with `as_in_kubernetes`.
+A validation rule states both paths where it creates the violation (`FieldErrors.with_kubernetes_path`). The
+write path in `orchestra.store.objects` selects Kubernetes' version with `as_in_kubernetes`.
 
 A `Violation` is one validation error: the named tuple (path, message, reason). A *lenient* violation rejects
-only strict writes, such as REST requests, and is a warning for other writes.
+only the writes that ask for exactly Kubernetes' behaviour, such as REST requests. For other writes, such as
+those through Orchestra's own gRPC API, it is a warning.
 """
 
 from orchestra.base.errors import LenientViolation, Violation

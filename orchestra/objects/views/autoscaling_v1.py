@@ -78,7 +78,8 @@ _STATUS_PATHS: Final[_FieldPaths] = {
 }
 # The fields of the scaling rules for one direction of `spec.behavior`.
 _RULES: Final = ("stabilizationWindowSeconds", "selectPolicy", "policies", "tolerance")
-# The keys of the annotations for other metrics, current metrics, conditions and behavior.
+# The keys of the annotations for other metrics, current metrics, conditions and behavior. They are the first
+# four of the annotations in which v1 carries v2's fields, none of which is ever stored.
 _METRICS, _CURRENT, _CONDITIONS, _BEHAVIOR = ROUND_TRIP_ANNOTATIONS[:4]
 _SAME_IN_STATUS: Final = ("observedGeneration", "lastScaleTime", "currentReplicas", "desiredReplicas")
 
@@ -86,6 +87,7 @@ _SAME_IN_STATUS: Final = ("observedGeneration", "lastScaleTime", "currentReplica
 class AutoscalersView(View[v2.HorizontalPodAutoscaler, v1.HorizontalPodAutoscaler]):
     """The conversion to and from v1. As in Kubernetes, a malformed annotation is ignored."""
 
+    # The protobuf class that this API version serves, and the descriptions of its fields.
     message = v1.HorizontalPodAutoscaler
     docs = AUTOSCALER_V1_DOCS
 
@@ -259,10 +261,12 @@ def _decode_annotation(
     Returns an empty message if the annotation is missing or malformed.
     """
     try:
+        # `large_json` parses like `json`, but lets other threads run. `strict=False` ignores unknown fields.
         decoded = decode(message, reshape(large_json.loads(annotations.get(key, ""))), strict=False)
     except (ValueError, TypeError, AttributeError, RecursionError):
         return message()
     return message() if decoded.problems else decoded.message
 
 
+# `kinds/resources.py` imports this module when it is first needed, and looks up this name.
 VIEW = AutoscalersView()

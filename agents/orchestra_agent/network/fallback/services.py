@@ -1,14 +1,22 @@
 """Serves each Service at a loopback address through the userspace proxy, where cluster IPs do not work.
 
-`loader.py` starts this on a node without a pod network, and on an ordinary user's node, whose pod network is
-*hidden* in a separate network namespace (`netns.pod_network`). The module computes the proxy's routes,
-provides the names for pods' /etc/hosts, and records Events that tell users the addresses.
+`loader.py` starts this on a node without a pod network, and on a node whose agent does not run as root. The
+pod network of such an agent is *hidden* in a separate network namespace (`netns.pod_network`), whose
+`internal_ranges` are the pod CIDRs, and are otherwise empty. The module computes the proxy's routes, provides
+the names for pods' /etc/hosts, and records Events that tell users the addresses.
 
 A *place* (`ProxyPort`) is a (port, protocol, host) to listen at, and a *route* is a place with its endpoints.
 A Service's *plan* (`addresses.py`) lists the places that are advertised to clients, those at which the proxy
 listens, and the ports that are *ceded* to other programs. The agent's *block* is the range 127.N.0.0/16 that
 it has reserved for Services. A *detour* replaces an unreachable pod address by the node port at the pod's
 node. Pods *sleep* while their workload is scaled to zero for being idle.
+
+While the proxy listens on a port at any loopback address, no pod on the host's network can bind that port at
+0.0.0.0. So before such a pod starts, its agent *asks for* the port, and the proxy stops listening on it. A
+plan's `waits_for_pod` is true while a pod is about to listen on one of its ports.
+
+The proxy's `catalog` is the node's copy of all Services and EndpointSlices. `set_router` gives the proxy the
+function that computes a Service's routes, `reroute` marks one Service as changed, and `sync` applies changes.
 """
 
 import asyncio
@@ -93,6 +101,7 @@ class LoopbackServices:
         if stored:
             block_number, assignments = decode_assignments(stored)
         else:
+            # LOOPBACK_BLOCKS has the possible values of N.
             block_number = LOOPBACK_BLOCKS[zlib.crc32(seed) % len(LOOPBACK_BLOCKS)]
             assignments = {}
         if idle:
@@ -145,6 +154,7 @@ class LoopbackServices:
 
     async def run(self) -> None:
         """Frees ports for pods that need them, and takes them back when it can, until it is cancelled."""
+        # `serve` receives the requests for ports, from all agents of this machine.
         await first_of(self._block.serve(self._free_port), self._poll_awaited_ports())
 
     def dump(self) -> bytes:
@@ -233,6 +243,7 @@ class LoopbackServices:
     def _update_plan(self, key: ServiceKey, service: core.Service | None) -> None:
         before = self._plans.pop(key, None)
         plan = None
+        # How many more ports may be served before PORTS_MAX is reached.
         free_ports_before = self._addresses.free_ports
         self._without_room.pop(key, None)
         if service is None or not _needs_address(service, self._catalog.slices(key)):
@@ -306,7 +317,8 @@ class LoopbackServices:
 def _can_reach_pods_of(node_address: str) -> bool:
     """Returns whether the proxy can reach another node's pods through this node's hidden pod network.
 
-    That needs a tunnel to other machines, unless the other node runs on this machine.
+    That needs a VXLAN tunnel to other machines, unless the other node runs on this machine. `tunnel_source`
+    is the tunnel's source address, or None if there is no tunnel.
     """
     return bool(netns.pod_network.internal_ranges) and (
         netns.pod_network.tunnel_source is not None or node_address.startswith("127.")
@@ -318,6 +330,7 @@ def _needs_address(service: core.Service, slices: Collection[discovery.EndpointS
     hosts = (host for each in slices for endpoint in each.endpoints for host in endpoint.addresses)
     if service.spec.clusterIP == "None" and not any(map(netns.pod_network.is_internal_address, hosts)):
         return False
+    # `proxied_ports` has the Service's TCP and UDP ports, and none if another proxy serves the Service.
     return service.spec.type != "ExternalName" and bool(proxied_ports(service))
 
 

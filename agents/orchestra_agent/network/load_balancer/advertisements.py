@@ -14,9 +14,10 @@ from orchestra_agent.network.load_balancer.election import Advertisement
 # The EtherType of advertisements: IEEE 802's "local experimental 1".
 ETHER_TYPE = 0x88B5
 
-# The header has the magic number (which includes the version), `sender` (the agent's random id), `silence`
-# (for how many intervals the sender's interface has received nothing), and the number of blocks. Each block
-# that follows has the length of its prefix in bytes, the prefix, and the bitmap.
+# The header has the magic number (which includes the version), `sender` (the agent's random id), `silence`,
+# and the number of blocks. Advertisements are sent at a fixed interval, and `silence` is for how many of
+# these intervals the sender's interface has received nothing. Each block that follows has the length of its
+# prefix in bytes, the prefix, and the bitmap.
 _HEADER: Final = struct.Struct("!4sQHB")
 _MAGIC: Final = b"OLB1"
 _BITMAP_BYTES: Final = 32

@@ -7,9 +7,13 @@ I/O. `table.py` explains the sets. The terms are:
 - A *class* is a numbered set of remote addresses that all rules treat alike (`classes.py`).
 - A *row* has the ports that a pod allows to each class in one direction. A *cell* is one entry of a row.
 - A *profile* computes a row, and is shared by pods with the same policies and named ports (`profiles.py`).
+- A *group* is the pods that the control plane has resolved from a selector in a rule.
+- A set of ports (`Ports`) has spans (protocol, first port, last port). ALL_TRAFFIC allows everything.
 - Each distinct set of ports also has a number, to which the kernel maps a class and a pod's device.
 
-An `Element` is a key, the type of the attribute that follows the key (NOTHING or VALUE), and that attribute.
+A `SetChange` adds elements to a named nftables set or map, or deletes them. An `Element` is a key, the type
+of the netlink attribute that follows the key (NOTHING in a set, VALUE in a map), and that attribute. The
+functions `table.*_key` encode a number or a device name as bytes for it.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -23,7 +27,7 @@ from orchestra_agent.network.policies.classes import AddressClass, AddressClasse
 from orchestra_agent.network.policies.profiles import AccessProfile, Row
 from orchestra_agent.network.policies.table import NOTHING, VALUE, Element, SetChange
 
-# There are only 65,534 numbers for sets of ports.
+# A set of ports is numbered from a 16-bit index, of which only 65,534 values are available.
 _PORT_SETS_MAX: Final = 60_000
 # This many profiles are kept after their last pod has gone, because the next pod often needs the same one.
 _SPARE_PROFILES: Final = 8
@@ -51,6 +55,7 @@ class PolicyTableModel:
     """The content of one table. After a failed transaction it is wrong, so replace both model and table."""
 
     def __init__(self, names: KernelNames) -> None:
+        # Its `pod_device` gives the name of the host end of a pod's veth pair.
         self._names = names
         self._classes = AddressClasses()
         # The version of the last desired state.
@@ -61,6 +66,7 @@ class PolicyTableModel:
         self._rows: dict[_PodDirection, Row] = {}
         # The number of each set of ports that some profile has. These are the sets in the kernel.
         self._numbers: dict[Ports, int] = {ALL_TRAFFIC: table.ALL_PORTS}
+        # `ports_number` turns an index into a number that reads the same in both byte orders.
         self._next_numbers = map(table.ports_number, cycle(range(1, 0xFFFF)))
         # By pod number, the limit that a pod's policies exceed. Such a pod is allowed nothing in that
         # direction.

@@ -4,8 +4,8 @@
 kernel with its device and its addresses. So when it continues, firewalls and NetworkPolicies treat it like
 any other. When the socket closes, the kernel drops the packets that are still queued.
 
-A `NetworkLayout` describes the node's pod network, including its IP families and the name of its nftables
-table.
+A `NetworkLayout` describes the node's pod network. It has the name of the node's nftables table, and for each
+IP family the IP version and the address of the pods' gateway.
 
 All functions block briefly, and raise OSError.
 Source: linux/netfilter/nfnetlink_queue.h, nf_tables_compat.h and xt_NFQUEUE.h.
@@ -96,6 +96,7 @@ class PacketQueue(Netlink):
         try:
             # The metric of the node's routes serves here only as a hash of the node's name.
             self._bind(_FIRST_NUMBER + layout.names.route_metric % _NUMBERS)
+            # Makes the socket non-blocking, for `receive_pending`.
             self.start_receiving(_BUFFER_BYTES)
         except OSError:
             self.close()
@@ -107,7 +108,7 @@ class PacketQueue(Netlink):
             encode_attribute(_NFQA_CFG_CMD, struct.pack("!BxH", _NFQNL_CFG_CMD_BIND, 0))
             + encode_attribute(_NFQA_CFG_PARAMS, struct.pack("!IB", _COPIED_BYTES, _NFQNL_COPY_PACKET))
             # The queue is longer than the agent's own limit on held packets. So at that limit, the agent
-            # still sees a new connection to another Service, and can wake it.
+            # still sees a new connection to another Service, and can have that Service scaled up.
             + encode_attribute(_NFQA_CFG_QUEUE_MAXLEN, struct.pack("!I", 2 * PACKETS_MAX))
             + encode_attribute(_NFQA_CFG_MASK, struct.pack("!I", _NFQA_CFG_F_GSO))
             + encode_attribute(_NFQA_CFG_FLAGS, struct.pack("!I", _NFQA_CFG_F_GSO))
@@ -163,13 +164,18 @@ def _decode(number: int, data: bytes, size: int, *, is_forwarded: bool) -> Packe
             protocol = data[offset]
             offset += 8 + data[offset + 1] * 8
     source_port, port = struct.unpack_from("!HH", data, offset)
+    # A frontend is the address, protocol and port to which the client connects.
     frontend = NatFrontend(ip_address(destination), protocol, port)
     return Packet(number, frontend, ip_address(source), source_port, size, is_forwarded)
 
 
 @netns.in_pod_network
 def open_queue(layout: NetworkLayout) -> PacketQueue:
-    """Creates a queue, and adds the nftables rules that send it the packets for Services scaled to zero."""
+    """Creates a queue, and adds the nftables rules that send it the packets for Services scaled to zero.
+
+    Other rules already lead those packets to the empty QUEUE_CHAIN. The decorator runs this function in the
+    network namespace of the pod network, which is a separate one if the agent does not run as root.
+    """
     queue = PacketQueue(layout)
     table = layout.names.table
     try:

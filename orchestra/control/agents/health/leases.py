@@ -1,7 +1,8 @@
 """Renews the leases of nodes, by answering their agents' heartbeats with the message Heard.
 
-An agent runs pods that must never run twice, such as those of StatefulSets, only while it holds a lease. A
-deposed leader must not renew leases, so the master first confirms with the store that it still leads.
+A lease here is a time-limited permission, and not a Lease object. An agent runs pods that must never run
+twice, such as those of StatefulSets, only while it holds a lease. Only the leading master renews leases. It
+may have lost the leadership without noticing, so it first confirms with the store that it still leads.
 """
 
 import asyncio
@@ -26,9 +27,10 @@ class LeaseRenewer:
 
     Args:
         confirm: raises an ApiError unless this master is the leader.
-        pace: returns the intervals for the cluster's current size, with the wanted extension of leases.
-        extend: takes that extension in milliseconds, and returns how much of it may be granted. An extension
-            is added to a lease's normal duration.
+        pace: returns the heartbeat intervals for the cluster's current size, whether that size counts as
+            large, and the wanted extension of leases. The extension is added to a lease's normal duration, to
+            cover the time that the agents of a large cluster need to reach a new leader.
+        extend: takes that extension in milliseconds, and returns how much of it may be granted.
     """
 
     def __init__(

@@ -1,9 +1,10 @@
-"""Connects API clients to agents through the leader, for logs, exec and port forwarding.
+"""Connects API clients to agents through the leading master, for logs, exec and port forwarding.
 
 Masters never connect to agents, which may be behind NAT. So the handler of the client's request (the
-*caller*) opens a *relay*, and sends the relay's id to the agent in its session. The agent *dials back*: it
-makes a new gRPC call with that id. Then each side reads the other's encoded messages. Nothing is buffered, so
-a side that does not read slows the other down.
+*caller*) opens a *relay*, and sends the relay's id to the agent in its *session*, the gRPC stream that each
+agent keeps open to the leading master. The agent *dials back*: it makes a new gRPC call with that id. Then
+each side reads the other's encoded messages. Nothing is buffered, so a side that does not read slows the
+other down.
 """
 
 import asyncio
@@ -83,7 +84,7 @@ class StreamRelay:
                 async for message in self._inputs:
                     yield message
             except CallError:
-                # The caller's call has ended. The agent is sent CloseStream in its session.
+                # The caller's call has ended. Other code tells the agent so, with the message CloseStream.
                 pass
         await asyncio.Event().wait()
 

@@ -1,8 +1,9 @@
-"""The user name under which each controller writes, as admission webhooks and policies see it.
+"""The user name under which each controller writes, as admission webhooks and admission policies see it.
 
 Each controller has the same user as its counterpart in Kubernetes, so that webhooks and policies that exempt
-such users keep working. An `Author` is such a user with its groups. The code that runs the controllers calls
-`author_of`.
+such users keep working. An `Author` is such a user with its groups. `controller_author` returns the one for a
+ServiceAccount in kube-system. API_SERVER is `system:apiserver`, and EXEMPT is the same user, but bypasses
+webhooks. The code that runs the controllers calls `author_of`.
 """
 
 from collections.abc import Mapping
@@ -12,8 +13,8 @@ from orchestra.store.objects.authors import API_SERVER, CONTROLLER_MANAGER, EXEM
 
 # By the controller's name in `manager.py`.
 _AUTHORS: Final[Mapping[str, Author]] = {
-    # The writes of these controllers bypass webhooks, because a failover depends on them. docs/webhooks.md
-    # lists them.
+    # The writes of these controllers bypass webhooks, because the recovery from a node's failure depends on
+    # them. docs/webhooks.md lists them.
     "node-lifecycle": EXEMPT,
     "taint-eviction": EXEMPT,
     "endpointslice": EXEMPT,

@@ -2,6 +2,11 @@
 
 It also classifies them for `connection.py`: whether a retry may succeed, and whether the request certainly
 had no effect. etcd's errors can be told apart only by their text.
+
+A `CallError` is a failed gRPC call. Its `details` is the server's message, or one of the texts in `causes` if
+the server did not answer, and its `cause` is a short explanation for users. Its `sent` is false if the server
+has certainly not processed the request. `NotProposed` is the Store's error for a request without any effect.
+
 Source: etcd 3.4, etcdserver/api/v3rpc/rpctypes/error.go.
 """
 

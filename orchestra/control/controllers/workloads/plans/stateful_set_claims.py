@@ -53,6 +53,7 @@ def owners_of(
     if any(each.controller for each in others):
         return others
     policy = owner.spec.persistentVolumeClaimRetentionPolicy
+    # `split_ordinal` splits a name such as `data-db-2` into `data-db` and 2.
     is_scaled_away = split_ordinal(claim.metadata.name)[1] not in ordinals_of(owner)
     is_reached = pod is not None and not is_waiting
     pod_may_own = is_reached or any(each.kind == "Pod" for each in own)
@@ -104,12 +105,14 @@ def ties_to_node(
     claim: VolumeClaim, volume: storage.PersistentVolume | None, classes: Sequence[storage.StorageClass]
 ) -> bool:
     """Whether the claim's data is or will be on one node only. `volume` is its bound volume, if any."""
-    # A volume that the built-in provisioner has not created is on one node only if its type is `local`.
+    # A volume that Orchestra's built-in provisioner has not created is on one node only if its type is
+    # `local`.
     if volume is not None and not volumes.is_provisioned(volume):
         return volume.spec.persistentVolumeSource.HasField("local")
+    # `names_class` is whether the claim specifies a StorageClass at all, even as "".
     name = volumes.storage_class_name_of(claim) if volumes.names_class(claim) else default_class(classes)
     # The built-in provisioner keeps a volume on one node, unless the StorageClass has a parameter other than
-    # the folder: all other parameters configure copies on other nodes.
+    # the folder in which volumes are created: all other parameters configure copies on other nodes.
     return any(
         each.provisioner == volumes.PROVISIONER and set(each.parameters) <= {volumes.FOLDER_PARAMETER}
         for each in classes

@@ -23,6 +23,7 @@ class _TooManyInstructions(Exception):
 
 def has_patterns(route: custom.CustomObject) -> bool:
     """Whether a route may have a regular expression. It searches the JSON text without parsing it."""
+    # `content` is the JSON of the object's spec and status, which `content_of` parses.
     return _TYPE.encode() in route.content
 
 
