@@ -2,7 +2,7 @@
 
 It is either installed on the system, or bundled by Orchestra: `orchestra fleet` (the installer for remote
 hosts) copies one to each host, and `orchestra up` (a local cluster) downloads one. The node's agent, `up` and
-`orchestra doctor` call `find_haproxy`.
+`orchestra doctor` (which checks a machine's setup) call `find_haproxy`. The agent runs HAProxy in a pod.
 """
 
 import os
@@ -39,11 +39,11 @@ class HAProxyProgram:
     """An HAProxy program that is recent enough, and has the features that routes need."""
 
     # The start of the command line, before HAProxy's arguments. It stays the same when HAProxy is upgraded in
-    # place, so the proxy's next reload runs the new version.
+    # place, so its next reload runs the new version.
     command: tuple[str, ...]
     # The major and the minor number.
     version: tuple[int, int]
-    # A folder that must be mounted at the same path in the proxy's pod, or "" if the system's folders are
+    # A folder that must be mounted at the same path in HAProxy's pod, or "" if the system's folders are
     # enough.
     folder: str = ""
 

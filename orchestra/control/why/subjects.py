@@ -1,12 +1,17 @@
-"""Collects the pods that `orchestra why` has to simulate for a pod or a workload. `query.py` calls it.
+"""Collects the pods whose scheduling `orchestra why` simulates, to explain whether they can get a node.
 
-The result is a *subject* (`SchedulingSubject`): the object in question (`source`) with its pods, sorted into
-`placed` (on a node), `waiting` (for a node), and `outdated` (of an older template, to be replaced by a
-rollout). The pods that the workload's controller has yet to create are built here as *drafts*, and count as
-waiting.
+`query.py` calls it for a pod or a workload. The result is a *subject* (`SchedulingSubject`): the object in
+question (`source`) with its pods, sorted into `placed` (on a node), `waiting` (for a node), and `outdated`
+(of an older template, to be replaced by a rollout). The pods that the workload's controller has yet to create
+are built here as *drafts*, and count as waiting.
+
+A subject also describes its rollout. `rolls` is whether a new template starts a rolling update, and
+`unavailable` is its maxUnavailable. With the `order` BY_NAME a new pod replaces the old pod of the same name,
+and with BY_NODE the one on the same node.
 
 A pod is `is_active` if it has neither finished nor been deleted. `target_of` returns a name such as
-`deployment/web`, and `ClusterReader.note` adds a caveat to the answer that the user gets.
+`deployment/web`, and `spec_of` the spec of a pod or of a workload's pod template. `ClusterReader.note` adds a
+caveat to the answer that the user gets, and `ClusterReader.stored` lists the cluster's objects of a kind.
 """
 
 from collections.abc import Iterable, Sequence
@@ -79,6 +84,7 @@ class SubjectBuilder:
             )
         # All pods of a subject have the same volumes, so it is enough to check the first.
         if any(map(claim_names, (*subject.waiting[:1], *subject.placed[:1]))):
+            # The reader keeps these claims, volumes and storage classes for the simulation.
             storage = await self._reader.read_storage(obj.metadata.namespace)
             if kind_of(subject.source) is kinds.STATEFUL_SET:
                 stateful_set = cast("apps.StatefulSet", subject.source)
@@ -170,6 +176,7 @@ class SubjectBuilder:
 
     async def _of_deployment(self, obj: apps.Deployment) -> SchedulingSubject:
         sets = owned_replica_sets(obj, await self._reader.stored(kinds.REPLICA_SET, obj.metadata.namespace))
+        # `new` is the ReplicaSet with the current template. If there is none yet, it is built in memory.
         new = deployment_revisions.find_new(obj, sets)
         if new is None:
             new = deployment_revisions.new_set(obj, replicas=0)
@@ -180,8 +187,6 @@ class SubjectBuilder:
             if deployment_scaling.is_rolling(obj)
             else max(1, obj.spec.replicas)
         )
-        # `unavailable` is the rollout's maxUnavailable, and `rolls` means that a new template replaces the
-        # pods.
         subject = SchedulingSubject(obj, outdated=old, unavailable=unavailable, rolls=True)
         if obj.spec.paused:
             self._reader.note(f"{target_of(obj)} is paused. The answer assumes that it is resumed.")
@@ -223,6 +228,7 @@ class SubjectBuilder:
         subject, revision = await self._add_pods_by_revision(
             obj, SchedulingSubject(obj, order=ReplacementOrder.BY_NAME, unavailable=1, rolls=rolls)
         )
+        # The StatefulSet controller's input for building a pod: the set, no pods, and the current revision.
         observed = stateful_sets.StatefulSetObserved(
             obj, (), [apps.ControllerRevision(metadata=meta.ObjectMeta(name=revision))]
         )
@@ -235,6 +241,7 @@ class SubjectBuilder:
         return await self._add_drafts(subject, [stateful_sets.new_pod(observed, n) for n in missing])
 
     async def _of_daemon_set(self, obj: apps.DaemonSet) -> SchedulingSubject:
+        # This tells on which nodes the DaemonSet's current spec runs, and builds its pods.
         daemon = DaemonSetGeneration(obj, revision="")
         subject = SchedulingSubject(
             obj,
@@ -244,6 +251,7 @@ class SubjectBuilder:
         )
         subject, revision = await self._add_pods_by_revision(obj, subject)
         daemon = DaemonSetGeneration(obj, revision)
+        # `node_of` returns a pod's node, or else the one node that its node affinity allows.
         nodes_with_pod = {node_of(pod) for pod in (*subject.placed, *subject.waiting)}
         nodes = [
             node.metadata.name for node in await self._reader.stored(kinds.NODE) if daemon.may_start_on(node)
@@ -264,6 +272,7 @@ class SubjectBuilder:
         """Adds drafts to the waiting pods. Admission runs only for the first, and is copied to the others."""
         if not drafts:
             return subject
+        # `refusal` is the reason why admission rejects the pod, or "".
         first, refusal = await admit_draft(self._reader, drafts[0], may_write=self._may_write)
         pods = []
         for draft in drafts:

@@ -44,7 +44,7 @@ def duration_ns(text: str) -> int:
         return sum(parts)
 
 
-def rfc3339(text: str) -> Timestamp:
+def parse_timestamp(text: str) -> Timestamp:
     """Parses an RFC 3339 timestamp, and keeps its offset from UTC."""
     seconds, nanos = parse_rfc3339(text)
     # The text ends with `Z` or `±hh:mm`. The offset is in minutes, and its sign applies to both parts.
@@ -58,12 +58,12 @@ def date_time(text: str) -> Timestamp:
     if not text:
         return Timestamp(0)
     has_zone = text.endswith("Z") or text[-6:-5] in ("+", "-")
-    return rfc3339(text if has_zone else text + "Z")
+    return parse_timestamp(text if has_zone else text + "Z")
 
 
 def date(text: str) -> Timestamp:
     """Parses the format `date` to the start of that day in UTC."""
-    return rfc3339(text + "T00:00:00Z")
+    return parse_timestamp(text + "T00:00:00Z")
 
 
 def decoded_bytes(text: str) -> bytes:

@@ -29,7 +29,7 @@ from orchestra.objects.validation.workload.scale_to_zero import (
 WARNINGS_MAX = 200
 
 
-def validate_written(obj: ApiObject, old: ApiObject | None) -> list[Violation]:
+def validate_as_sent(obj: ApiObject, old: ApiObject | None) -> list[Violation]:
     """Validates an object as the client sent it, before defaults or values from `old` hide its errors.
 
     These violations are lenient: they reject a write through the REST API, and are only warnings over gRPC.

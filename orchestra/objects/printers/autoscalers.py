@@ -46,6 +46,7 @@ def _metric_texts(type_: str, source: Any, current: v2.MetricValueStatus) -> tup
     target = source.target
     is_average = target.type == "AverageValue" if type_ == "Object" else target.HasField("averageValue")
     field = "averageValue" if is_average else "value"
+    # These fields are Quantity messages, whose `string` is their text, such as "500m".
     values = f"{getattr(current, field).string or '<unknown>'} / {getattr(target, field).string}"
     if type_ == "Pods":
         return f'"{source.metric.name}" on pods', values

@@ -1,7 +1,8 @@
-"""The object store's wrapper around the key-value store: it adds deadlines, API errors and leader fencing.
+"""Wraps the key-value store for the code that stores API objects, with deadlines, API errors and fencing.
 
-A guard is a comparison that `GuardedStore` adds to every transaction. The leader's controllers write with
-guards that hold only while their master is the leader, so that the late writes of a deposed leader fail.
+A guard is a comparison that `GuardedStore` adds to every transaction. The controllers run on one elected
+master, the leader. They write with guards that hold only while their master is the leader, so that the late
+writes of a deposed leader fail.
 
 Code that uses the key-value store directly, such as a watch, converts its errors with `as_api_errors`.
 """
@@ -62,6 +63,7 @@ _CONVERSIONS: Mapping[type[Exception], Callable[[Any], ApiError]] = {
     StoreUnavailable: lambda error: Unavailable(
         f"the store is unavailable: {error}",
         retry_after_ms=RETRY_AFTER_MS,
+        # NotProposed means that the write never reached the Raft log.
         not_done=isinstance(error, NotProposed),
     ),
     TimeoutError: lambda error: DeadlineExceeded(
@@ -117,6 +119,7 @@ class GuardedStore:
     ) -> None:
         self.unguarded = store
         self.guards = tuple(guards)
+        # `with self._deadlines.start():` raises TimeoutError if its block takes longer than this.
         self._deadlines = SharedTimeout(timeout_seconds)
 
     async def range(self, request: Range) -> RangeResult:
@@ -143,6 +146,7 @@ class GuardedStore:
     async def get_all(self, keys: Sequence[bytes], revision: int) -> list[KeyValue]:
         """Reads several keys at a revision, and omits the missing ones. Raises the same errors as `range`."""
         found: list[KeyValue] = []
+        # One transaction may have at most MAX_OPERATIONS reads.
         for first in range(0, len(keys), MAX_OPERATIONS):
             reads = [Range(key, revision=revision) for key in keys[first : first + MAX_OPERATIONS]]
             with as_api_errors(), self._deadlines.start():

@@ -13,10 +13,10 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.lifecycle import prepare_create, prepare_update
 from orchestra.objects.generic.validation import (
+    validate_as_sent,
     validate_create,
     validate_status_update,
     validate_update,
-    validate_written,
     warnings_of,
 )
 from orchestra.objects.validation.causes import as_in_kubernetes
@@ -131,7 +131,7 @@ RAN = [
 
 @pytest.mark.parametrize(("kind", "change", "path", "reason"), NEVER_RAN + RAN)
 def test_a_mistake_is_lenient_only_if_it_has_run(kind: str, change: str, path: str, reason: str) -> None:
-    found = validate_written(written(kind, change), None) + validate_create(stored(kind, change))
+    found = validate_as_sent(written(kind, change), None) + validate_create(stored(kind, change))
     assert causes(found) == [(path, reason)]
     assert found[0].lenient == ((kind, change, path, reason) in RAN)
 
@@ -171,7 +171,7 @@ def test_a_stored_mistake_does_not_stop_updates(kind: str, change: str) -> None:
     old = stored(kind, change)
     new = copy_of(old)
     new.metadata.labels["more"] = "1"
-    assert validate_written(new, old) + validate_update(updated(new, old), old) == []
+    assert validate_as_sent(new, old) + validate_update(updated(new, old), old) == []
 
 
 @pytest.mark.parametrize(

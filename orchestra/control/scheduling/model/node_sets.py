@@ -14,7 +14,7 @@ NodesByValue: TypeAlias = dict[int, NodeSet]
 
 K = TypeVar("K", bound=Hashable)
 
-# A ChangeLog keeps at least this many changes. A reader that is further behind must rebuild its cache.
+# A ChangeLog keeps at least this many changes. A cache that is further behind must be rebuilt.
 CHANGES_KEPT: Final = 20_000
 
 
@@ -74,7 +74,7 @@ def map_values(by_value: NodesByValue, convert: Callable[[int], int]) -> NodesBy
 
 
 class ChangeLog:
-    """A log of the numbers of changed nodes.
+    """A log of the numbers of changed nodes, for the scheduler's caches of results about nodes.
 
     Each cache remembers the `position` that it has read up to, and catches up only when it is next used.
     """

@@ -70,7 +70,7 @@ _FORMATS: Final = {
     ),
     "date": NamedFormat(_parser_check(string_formats.date, "invalid date"), 70),
     "datetime": NamedFormat(
-        _parser_check(lambda text: string_formats.rfc3339(text.upper()), "invalid datetime"), 70
+        _parser_check(lambda text: string_formats.parse_timestamp(text.upper()), "invalid datetime"), 70
     ),
 }
 

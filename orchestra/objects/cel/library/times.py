@@ -1,8 +1,11 @@
 """CEL's functions and operators for timestamps and durations.
 
 Getters such as `getHours` use UTC unless they are given a time zone. Each implementation's first argument,
-`run`, is the current evaluation, whose budget of CPU time is charged in units of "work". The declarations at
-the end have a name, the argument types, the result type and the implementation (see `overloads.py`).
+`run`, is the current evaluation, whose budget of CPU time is charged in units of "work".
+
+`function` declares `name(a, b)` or an operator, and `method` declares `a.name(b)`. Both take the name, the
+argument types, the result type and the implementation. `checked_int` raises EvalError for a number that does
+not fit in 64 bits.
 """
 
 import re
@@ -17,7 +20,7 @@ from orchestra.objects.cel.library.conversions import conversion_error
 from orchestra.objects.cel.library.costs import PARSING_WORK
 from orchestra.objects.cel.library.operators import checked_int
 from orchestra.objects.cel.library.overloads import Function, Overload, function, method
-from orchestra.objects.cel.string_formats import rfc3339
+from orchestra.objects.cel.string_formats import parse_timestamp
 from orchestra.objects.cel.types import DURATION, INT, STRING, TIMESTAMP
 from orchestra.objects.cel.values import Duration, Timestamp, format_for_error
 from orchestra.objects.schedules import parse_zone
@@ -65,6 +68,8 @@ def _parse_duration(text: str) -> Duration:
 
 
 def _conversion_from_string(parse: Callable[[str], object], name: str) -> Function:
+    """Returns a CEL function that parses a string. `name` is the result's type, as error messages call it."""
+
     def parsed(run: EvalRun, text: str) -> object:
         run.charge_work(PARSING_WORK + len(text) // 64)
         try:
@@ -116,7 +121,9 @@ def _getters() -> Iterator[Overload]:
 
 OVERLOADS: Final = (
     *_getters(),
-    function("timestamp", (STRING,), TIMESTAMP, _conversion_from_string(rfc3339, TIMESTAMP.value_kind)),
+    function(
+        "timestamp", (STRING,), TIMESTAMP, _conversion_from_string(parse_timestamp, TIMESTAMP.value_kind)
+    ),
     function("timestamp", (INT,), TIMESTAMP, lambda _, seconds: _checked_timestamp(seconds * NS_PER_SECOND)),
     function("duration", (STRING,), DURATION, _conversion_from_string(_parse_duration, DURATION.value_kind)),
     function("int", (DURATION,), INT, lambda _, duration: duration.ns),

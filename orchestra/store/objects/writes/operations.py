@@ -4,9 +4,10 @@ The verbs in `verbs/` build these requests. `chain.py` calls their methods in th
 between: `set_defaults`, `prepare`, `violations`, `warnings`, `storage_error`, `commit`.
 
 A request has the new object `obj`, the stored object `old`, and `removes`, which is whether the write deletes
-the object from the store. A "strict" write is validated exactly as in Kubernetes; other writes get only a
-warning for some mistakes that earlier releases of Orchestra accepted. Managed fields are stored in a
-compressed form, a "pack", which `prepare` puts into the object.
+the object from the store. A "strict" write, such as any write through the REST API, is validated exactly as
+in Kubernetes, with the additional rules of the module `strict`. Other writes get only a warning for some
+mistakes that earlier releases of Orchestra accepted. Managed fields are stored in a compressed form, a
+"pack", which `prepare` puts into the object.
 
 Source: the generic registry of Kubernetes' API server (k8s.io/apiserver/pkg/registry).
 """
@@ -19,10 +20,10 @@ from orchestra.objects.generic import lifecycle, strict
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import (
     status_warnings_of,
+    validate_as_sent,
     validate_create,
     validate_status_update,
     validate_update,
-    validate_written,
     warnings_of,
 )
 from orchestra.objects.kinds import ObjectT_co
@@ -76,8 +77,9 @@ class WriteRequest(Request[ObjectT_co]):
         """Runs the checks that need the object as the user wrote it, and then sets its defaults."""
         self._drop_misplaced_namespace()
         if not self.subresource:
-            for each in validate_written(self.obj, self.old):
+            for each in validate_as_sent(self.obj, self.old):
                 if self.write_options.strict:
+                    # The error gets the field path and the reason that Kubernetes would report.
                     raise invalid(self.kind.kind, self.name, [as_in_kubernetes(each)])
                 self.write_options.warn(str(each))
         set_defaults(self.obj)
@@ -92,9 +94,9 @@ class WriteRequest(Request[ObjectT_co]):
 
     def _view_violations(self) -> list[Violation]:
         """Returns the violations that apply only in the request's API version, such as events.k8s.io/v1."""
-        # `form` is that API version, and `form.view` converts between it and the stored version.
-        form = self.write_options.view
-        return [] if form is None or form.view is None else form.view.violations(self.obj, self.old)
+        # `version` is None for the stored version. Its `view` converts between it and the stored version.
+        version = self.write_options.view
+        return [] if version is None or version.view is None else version.view.violations(self.obj, self.old)
 
 
 @dataclass(slots=True)
@@ -156,9 +158,11 @@ class UpdateWrite(WriteRequest[ObjectT_co]):
         old = self.old
         subresource = self._strategy_subresource
         if self.write_options.strict:
+            # This rejects changes to metadata that only the server may make.
             strict.check_update(wanted, old, subresource)
         self.obj = lifecycle.prepare_update(wanted, old, subresource=subresource, now_ns=now_ns)
         if subresource and self.write_options.strict:
+            # This copies those fields of the wanted metadata that a write of the subresource may change.
             strict.write_metadata(self.obj, wanted.metadata, subresource)
         recording.attach_pack(self.obj, old, self.packed_managed_fields or b"")
         self.removes = lifecycle.is_ready_for_removal(self.obj)
@@ -210,10 +214,11 @@ class BindWrite(WriteRequest[ObjectT_co]):
 
 
 class AllocateWrite(WriteRequest[ObjectT_co]):
-    """Stores what a master has allocated to an object, such as a Node's pod CIDR, with the reservations.
+    """Stores what a master has allocated to an object, such as a Node's pod CIDR.
 
-    It skips validation, because it sets fields that users may not change, and because it must also work on
-    objects that earlier releases stored.
+    The same transaction writes `reservations.acquired`, the store's keys that mark those values as taken.
+    This write skips validation, because it sets fields that users may not change, and because it must also
+    work on objects that earlier releases stored.
     """
 
     __slots__ = ()
@@ -234,6 +239,7 @@ class DeleteWrite(WriteRequest[ObjectT_co]):
     def prepare(self, now_ns: int) -> bool:
         options = self.delete_options
         if self.write_options.strict:
+            # This checks the preconditions, and fills in the kind's default propagation policy.
             options = strict.delete_options(self.old, options, self.write_options.warn)
         plan = lifecycle.plan_delete(self.obj, options, now_ns)
         self.removes = plan.remove

@@ -9,8 +9,9 @@ If several members survive, the operator should choose the one that would win an
 of the last entry, then the highest index. It has every committed entry that any of them has (Raft paper
 §5.4).
 
-A "mark" names the last log entry that a snapshot or backup includes, and the members there. The "annex" is
-the part of a backup file that has images and volumes. All functions block.
+A "mark" names the last log entry that a snapshot or backup includes, and the members of the Raft group as of
+that entry. The "annex" is the part of a backup file that has container images and the data of persistent
+volumes. All functions block.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -62,12 +63,14 @@ def save_offline(
         raise StorageError(f"{file}: is in the data directory, which must not change; choose another place")
     directory = DataDirectory.open(overlay, data_dir, identity.name, SEGMENT_BYTES)
     try:
+        # The directory provides the machine and the mark of its snapshot, and the log entries after them.
         mark, machine = _apply_all(directory.mark, directory.machine, directory.entries)
         if not mark.index:
             raise StorageError(
                 f"{data_dir}: the log of {identity.name} is empty; save from another master's data directory"
             )
         annex = items(machine) if items else ()
+        # `snapshot` encodes the machine's state, and `backup_parts` turns that into the backup's bytes.
         info = write_backup(backup_parts(identity, mark, snapshot(machine)), file, disk, annex)
         return OfflineBackup(info, identity.name, mark.index - directory.hard_state.commit)
     finally:
@@ -107,7 +110,7 @@ def _apply_all(
 ) -> tuple[SnapshotMark, KvStateMachine]:
     """Applies all entries to the machine, and returns its new mark and the machine.
 
-    Raises: WrongIdentity for a command that only a newer version of Orchestra knows.
+    Raises: WrongIdentity, a StorageError, for a command that only a newer version of Orchestra knows.
     """
     term = mark.term
     configuration = mark.configuration
@@ -116,6 +119,7 @@ def _apply_all(
         if entry.kind is EntryKind.CONFIGURATION:
             configuration = decode_configuration(entry.data)
         if entry.kind is not EntryKind.NORMAL or not entry.data:
+            # This entry has no command, so only the machine's `applied_index` advances.
             machine.skip(entry.index)
             continue
         try:
