@@ -14,7 +14,7 @@ from orchestra.objects.kinds import KINDS, ApiObject, Kind, kind_of
 
 # Protobuf's wire type for embedded messages.
 _LENGTH_DELIMITED: Final = 2
-# The tag of each kind's field in api.Object. It has one or two bytes.
+# The tag of each built-in kind's field in api.Object, in one or two bytes. `kind.number` is the field number.
 _TAGS: Final = {kind: varint(kind.number << 3 | _LENGTH_DELIMITED) for kind in KINDS}
 # Field 1000 holds the objects of all custom kinds.
 _CUSTOM_TAG: Final = varint(1000 << 3 | _LENGTH_DELIMITED)

@@ -127,7 +127,7 @@ class Rebalancer:
             if each.metadata.uid not in self._cooldown_until_ns
         ]
         budgets = informer_of(POD_DISRUPTION_BUDGET).list()
-        # The planner needs these because the scheduler's choice depends on whether one selects the pod.
+        # A pod that a NetworkPolicy selects must not move to a node that cannot enforce NetworkPolicies.
         network_policies = informer_of(NETWORK_POLICY).list()
         slice_began_ns = self._now_ns()
         for move in plan_moves(

@@ -30,7 +30,7 @@ from orchestra.hosts.doctor.facts import MachineFacts, parse_facts
 from orchestra.hosts.doctor.host import MIB, host_findings, unwritable_disk_finding
 from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose, RolePort
 from orchestra.hosts.doctor.script import FACTS_SCRIPT
-from orchestra.hosts.fleet.bundles.platform import dotted
+from orchestra.hosts.fleet.bundles.platform import format_version
 from orchestra.hosts.fleet.bundles.pythons import OLDEST_PYTHON, can_download_python
 from orchestra.hosts.fleet.bundles.releases import CURRENT
 from orchestra.hosts.fleet.ssh.shell import RemoteShell
@@ -100,10 +100,16 @@ def installation_findings(host: ExaminedHost) -> Iterator[Finding]:
     if facts.python_version < OLDEST_PYTHON and not can_download_python(
         facts.user_arch, facts.libc, facts.libc_version
     ):
-        reason = f"Python {dotted(facts.python_version)} is too old" if facts.python else "Python is missing"
-        libc = f"{facts.libc} {dotted(facts.libc_version)}" if facts.libc else "an unknown C library"
+        reason = (
+            f"Python {format_version(facts.python_version)} is too old"
+            if facts.python
+            else "Python is missing"
+        )
+        libc = f"{facts.libc} {format_version(facts.libc_version)}" if facts.libc else "an unknown C library"
         problem = f"{reason}, and none can be downloaded for {facts.user_arch} with {libc}"
-        yield Finding(problem, f"install Python {dotted(OLDEST_PYTHON)} or newer on the host", is_fatal=True)
+        yield Finding(
+            problem, f"install Python {format_version(OLDEST_PYTHON)} or newer on the host", is_fatal=True
+        )
     disk = facts.disks.get(INSTALL_DIR)
     if disk is None or host.purpose.installed:
         return

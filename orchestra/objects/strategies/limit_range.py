@@ -3,9 +3,8 @@
 A LimitRange sets defaults and bounds for the resources of each container, pod and PersistentVolumeClaim in a
 namespace. The base class in `strategy.py` documents each attribute and hook of a strategy.
 
-A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
-a warning, because Orchestra 0.4.0 accepted such objects. Syntax checks return an error message, or None if
-the text is valid.
+A violation that is added to `errors.lenient` rejects only strict writes, such as those through the REST API,
+which follows Kubernetes. Other writes just get a warning, because Orchestra 0.4.0 accepted such objects.
 """
 
 from collections.abc import Sequence
@@ -56,6 +55,7 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
     allows_create_on_update = True
     has_generation = False
     columns = ("NAME", "CREATED AT")
+    # The output of `describe` has a section of Events only if there are any.
     describes_events = "if any"
     docs = DOCS
 
@@ -74,6 +74,7 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
         types: set[str] = set()
         for index, item in enumerate(obj.spec.limits):
             path = f"spec.limits[{index}]"
+            # `qualified_name` returns an error message for an invalid name, and None for a valid one.
             if item.type not in ("Container", _CLAIM, "Pod") and (
                 "/" not in item.type or qualified_name(item.type)
             ):
@@ -95,6 +96,7 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
         for item in obj.spec.limits:
             fields = [getattr(item, field) for field in _FIELD_TITLES]
             for name in sorted(set().union(*fields)):
+                # A Quantity's field `string` is its text, such as "500m".
                 cells = [amounts[name].string if name in amounts else "-" for amounts in fields]
                 rows.append((item.type, name, *cells))
         out.line("Limits:")

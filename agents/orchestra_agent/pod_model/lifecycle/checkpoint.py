@@ -5,6 +5,10 @@ loads them when the agent starts. They are kept in the memory of the spawner, th
 of all containers and outlives the agent. So they last as long as the containers and cause no disk writes,
 which would wear out an SD card. After a reboot there are none, and `machine_from_status` rebuilds the state.
 
+A "plan" is the part of a pod's or a container's spec that the state machine (`PodMachine`) needs, and a
+`BackoffPlan` has the delays of the crash-loop back-off. `Stage` is the step of its lifecycle that a pod is
+in, and `Phase` is that of a container.
+
 Other releases of the agent read these checkpoints, so the JSON keys must never change.
 """
 
@@ -39,6 +43,7 @@ _KEY_BY_ATTRIBUTE: Mapping[str, str] = MappingProxyType({
     "probe_forces_restart": "must_restart",
     "resize_condition": "resize",
     "restart_at_ns": "again_at_ns",
+    # The marker exempts this key, which releases already store, from the project's check of wording.
     "restart_requested": "anew",  # released name
     "run_began_ns": "attempt_ns",
     "sandbox_error": "opening_message",
@@ -61,7 +66,8 @@ _ENUMS: Mapping[str, Callable[[str], Enum]] = MappingProxyType({
 def dump(state: PodState, pod: core.Pod, ports: Mapping[str, Sequence[HostPort]]) -> str:
     """Returns a checkpoint of the state, the manifest and the ports. Equal states give equal text.
 
-    `ports` has the ports on which each container listens, by the container's name.
+    `ports` has each container's declared ports, by its name. A HostPort pairs a declared port with the one on
+    which the container really listens.
     """
     return json.dumps({
         "version": _VERSION,
@@ -156,7 +162,7 @@ def machine_from_status(
     """Rebuilds a state machine from the status of a pod whose containers are gone, as after a reboot.
 
     Returns None if the pod has never run. `lost` is the exit status to record for containers that were
-    running.
+    running. The default says that they were killed because the spawner died.
     """
     pod_status = pod.status
     statuses = (
@@ -181,6 +187,7 @@ def machine_from_status(
             if status.state.HasField("terminated"):
                 container.phase = Phase.DONE
                 container.termination = _read_termination(status.state.terminated, container.run)
+    # CLOSED is the stage of a pod that has ended, and is only kept until it is deleted.
     state.stage = Stage.CLOSED if is_finished else Stage.RUNNING
     state.failure = (pod_status.reason, pod_status.message) if is_finished and pod_status.reason else None
     machine.mark_containers_lost(now_ns, lost)

@@ -3,7 +3,8 @@
 `probes.py` calls it for probes, and `pods/containers/runner.py` for hooks. Most messages copy the kubelet's.
 
 If a pod shares the node's network, its container may listen on another port than the declared containerPort.
-A `HostPort` pairs the two, and handlers connect to the port on which the container really listens.
+A `HostPort` pairs the two, and handlers connect to the one on which the container really listens. That is its
+`host_port`, and its `host` is the IP address on which the container listens, or "".
 """
 
 import asyncio
@@ -87,8 +88,9 @@ class HandlerRunner:
                 check = self._probe_grpc(handler.grpc, timeout_s)
                 address, _ = self.address_of("", intstr.of(handler.grpc.port))
                 if netns.pod_network.is_internal_address(address):
-                    # A rootless agent reaches pods only from a separate network namespace. A gRPC channel
-                    # creates its own sockets, so it needs an event loop in a thread inside that namespace.
+                    # A rootless agent keeps the pod network in a separate network namespace, and this address
+                    # is reachable only there. A gRPC channel creates its own sockets, so it needs an event
+                    # loop in a thread inside that namespace. `in_pod_network` wraps a function to run there.
                     return await asyncio.to_thread(netns.in_pod_network(asyncio.run), check)
                 return await check
         except TimeoutError:
@@ -126,6 +128,7 @@ class HandlerRunner:
             # ours.
             return await self._runtime.exec_sync(self._container, command, timeout_s * 0.98)
         except RuntimeFailure as error:
+            # The runtime could not start the command, as when the program does not exist.
             raise OrchestraError(explain_start_error(error, command)) from None
 
     async def _probe_exec(self, command: Sequence[str], timeout_s: float) -> ProbeOutcome:

@@ -1,7 +1,8 @@
 """The Reviews gRPC service: questions about users and their permissions, and sign-in to the dashboard.
 
 It is the gRPC counterpart of Kubernetes' SelfSubjectReview, SubjectAccessReview, SelfSubjectRulesReview and
-TokenReview. `protos/orchestra/pb/access_v1.proto` documents the calls.
+TokenReview. `protos/orchestra/pb/access_v1.proto` documents the calls. The context variable CALLER holds the
+authenticated user of the current call.
 """
 
 from typing import TYPE_CHECKING
@@ -22,7 +23,11 @@ if TYPE_CHECKING:
 
 
 class ReviewsService:
-    """Implements the Reviews service with `gate`, the master's authenticator and authorizer."""
+    """Implements the Reviews service with `gate`, the master's authenticator and authorizer.
+
+    The gate's `credential_cache` is its cache of the cluster's stored credentials, and its `keys` are the
+    master's signing keys and the trusted certificate authorities.
+    """
 
     def __init__(self, gate: Gate) -> None:
         self._gate = gate
@@ -39,6 +44,7 @@ class ReviewsService:
         action = request.action
         if not action.verb or bool(action.resource) == bool(action.path):
             raise BadRequest("a review names a verb, and either a resource or a path")
+        # `local` makes the request a LocalSubjectAccessReview.
         if request.local and (action.path or not action.namespace):
             raise BadRequest("a local review is about a resource in a namespace")
         return await self._decision(user, action)
@@ -74,14 +80,20 @@ class ReviewsService:
         return pb.UserInfo(name=user.name, groups=user.groups)
 
     async def Authorities(self, request: pb.AuthoritiesRequest, context: Context) -> "Certificate":
-        """Returns the CA certificates that clients should trust, without a client certificate."""
+        """Returns the CA certificates that clients should trust.
+
+        The same message type can also carry a newly issued client certificate. That field stays empty here.
+        """
         await self._gate.credential_cache.wait_ready()
         return self._gate.keys.certificate()
 
     async def CreateSession(
         self, request: pb.CreateSessionRequest, context: Context
     ) -> pb.CreateSessionResponse:
-        """Returns a one-time code with which a browser signs in to the dashboard as the caller."""
+        """Returns a one-time code with which a browser signs in to the dashboard as the caller.
+
+        The response's `id` is the part of the code that is not secret. `EndSession` takes it.
+        """
         code = await BrowserSessions(self._gate.credential_cache).create_code(
             CALLER.get(), request.ttl_seconds
         )

@@ -2,7 +2,8 @@
 
 Unlike in Kubernetes, not every node can run every pod: its container runtime may lack Linux namespaces, and
 its agent (Orchestra's kubelet) may run without root. Agents publish their abilities as node labels. A
-PodShape has the fields of a pod that affect scheduling, and its `isolation` lists the required features.
+PodShape has the fields of a pod that affect scheduling, and its `isolation` lists the required features. A
+NodeView is the scheduler's model of a node.
 """
 
 from orchestra.control.scheduling.model.nodes import NodeView
@@ -25,11 +26,13 @@ class NodeIsolation:
         if not shape.isolation:
             return None
         labels = node.labels
-        # The labels have the node's runtime and, if its agent runs without root, the agent's user ID and the
-        # limit of the user IDs that containers can have.
+        # RUNTIME_LABEL names the node's container runtime. If the agent runs without root, USER_LABEL has its
+        # user ID, and containers can run as any user ID that is less than the value of IDS_LABEL.
         missing = first_unmet_requirement(
             shape.isolation, *(labels.get(key, "") for key in (RUNTIME_LABEL, USER_LABEL, IDS_LABEL))
         )
+        # A pod with `hostUsers: false` needs a user namespace, which only nodes with USER_NAMESPACES_LABEL
+        # offer. A node without RUNTIME_LABEL has not published its abilities, and is not rejected for this.
         if (
             USER_NAMESPACE_REQUIREMENT in shape.isolation
             and RUNTIME_LABEL in labels

@@ -1,8 +1,10 @@
-"""Builds the bundles that `orchestra fleet` sends to hosts, and caches them on the user's computer.
+"""Builds the bundles that install Orchestra on hosts, and caches them on the user's computer.
 
-A "release" is one build of Orchestra's own code. A "bundle" is a release with the libraries for one platform,
-and with a Python if the host has no suitable one, so that the host needs no network, pip or venv. Each of
-these is a "part": a .tar.gz file that is named by a hash. HAProxy is supplied as a part too.
+The command `orchestra fleet`, which sets up a cluster on several hosts, sends the bundles to them. A
+"release" is one build of Orchestra's own code. A "bundle" is a release with the libraries for one platform,
+and with a Python if the host has no suitable one, so that the host needs no network, pip or venv. The code,
+the libraries and the Python are each a "part": a .tar.gz file that is named by a hash. HAProxy, with which
+nodes serve Ingresses and Gateways, is supplied as a part too.
 """
 
 import asyncio
@@ -17,7 +19,7 @@ from orchestra.hosts.debian.haproxy import cached_haproxy, newest_haproxy
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.fleet.bundles import pythons, wheels
 from orchestra.hosts.fleet.bundles.archives import CACHED_ARCHIVES_MAX, BundlePart, pack
-from orchestra.hosts.fleet.bundles.platform import HostPlatform, dotted
+from orchestra.hosts.fleet.bundles.platform import HostPlatform, format_version
 from orchestra.hosts.fleet.bundles.releases import Bundle
 from orchestra.hosts.fleet.bundles.source import ReleaseSource, read_source
 from orchestra.images.workspace import BuildWorkspace, open_workspace
@@ -58,6 +60,8 @@ class BundleBuilder:
 
     async def for_host(self, facts: MachineFacts) -> Bundle:
         """Returns the bundle for a host with these facts. It is built once for each platform."""
+        # `facts.python` is the path of the newest Python on the host, or "". OLDEST_PYTHON is the oldest
+        # version that Orchestra supports.
         has_python = bool(facts.python) and facts.python_version >= pythons.OLDEST_PYTHON
         platform = _platform_of(facts, has_python)
         key = platform, has_python
@@ -107,7 +111,8 @@ class BundleBuilder:
         with self._workspace() as workspace:
             python = "" if has_python else await pythons.python_for(platform, source.version, workspace)
             libraries = await wheels.pack_libraries(source, platform, workspace)
-            # The archive of Orchestra's code depends on the Python version only if it includes bytecode.
+            # Bytecode is included if the platform's Python can run what this process compiles. Only then does
+            # the archive of Orchestra's code depend on the Python version.
             bytecode_version = platform.python if platform.runs_local_bytecode else False
             code = workspace.cache_path("releases", (source.release, bytecode_version))
             if not code.exists():
@@ -132,9 +137,11 @@ def _platform_of(facts: MachineFacts, has_python: bool) -> HostPlatform:
         raise OrchestraError("the host's C library is unknown: Orchestra needs glibc or musl")
     if not has_python and not pythons.can_download_python(facts.user_arch, facts.libc, facts.libc_version):
         raise OrchestraError(
-            f"the host needs Python {dotted(pythons.OLDEST_PYTHON)} or newer, and conda-forge has none for "
-            f"{facts.user_arch} with {facts.libc} {dotted(facts.libc_version)}: install one on the host"
+            f"the host needs Python {format_version(pythons.OLDEST_PYTHON)} or newer, "
+            f"and conda-forge has none for {facts.user_arch} with "
+            f"{facts.libc} {format_version(facts.libc_version)}: install one on the host"
         )
+    # A host without a suitable Python gets a downloaded one, whose version is DOWNLOADED_PYTHON.
     python = facts.python_version[:2] if has_python else pythons.DOWNLOADED_PYTHON
     # `user_arch` is the architecture of the user space, which may be 32-bit under a 64-bit kernel.
     return HostPlatform(facts.user_arch, facts.libc, facts.libc_version[:2], python)

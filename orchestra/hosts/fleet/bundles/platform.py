@@ -12,7 +12,7 @@ from orchestra.aio.python_programs import linux_markers, wheel_platform_tags
 from orchestra.base.records import dataclass
 
 
-def dotted(version: tuple[int, ...]) -> str:
+def format_version(version: tuple[int, ...]) -> str:
     """Formats a version: (3, 13) becomes "3.13"."""
     return ".".join(map(str, version))
 
@@ -33,7 +33,8 @@ class HostPlatform:
     python: tuple[int, ...]
 
     def __str__(self) -> str:
-        return f"Python {dotted(self.python)} on {self.arch} with {self.libc} {dotted(self.libc_version)}"
+        libc = f"{self.libc} {format_version(self.libc_version)}"
+        return f"Python {format_version(self.python)} on {self.arch} with {libc}"
 
     @property
     def runs_local_bytecode(self) -> bool:
@@ -57,4 +58,4 @@ class HostPlatform:
 
     def markers(self) -> dict[str, str]:
         """Returns the values of the environment markers (PEP 508) on this platform."""
-        return linux_markers(self.arch, dotted(self.python))
+        return linux_markers(self.arch, format_version(self.python))

@@ -21,7 +21,7 @@ from orchestra.aio.python_programs import run_pip, run_python
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.portability import cpu_architecture
 from orchestra.hosts.fleet.bundles.archives import CACHED_ARCHIVES_MAX, BundlePart, short_hash
-from orchestra.hosts.fleet.bundles.platform import HostPlatform, dotted
+from orchestra.hosts.fleet.bundles.platform import HostPlatform, format_version
 from orchestra.hosts.fleet.bundles.releases import PARTS
 from orchestra.images.workspace import BuildWorkspace
 
@@ -73,8 +73,13 @@ async def python_for(platform: HostPlatform, version: str, workspace: BuildWorks
 
 async def _fetch(channel: str, platform: HostPlatform, folder: Path, workspace: BuildWorkspace) -> None:
     """Downloads the conda packages into `folder`/packages, by running the program `conda.py`."""
-    # `dotted` formats a version: (3, 13) becomes "3.13".
-    arguments = [channel, _SUBDIRS[platform.arch], dotted(platform.libc_version), dotted(platform.python)]
+    # `format_version` formats a version: (3, 13) becomes "3.13".
+    arguments = [
+        channel,
+        _SUBDIRS[platform.arch],
+        format_version(platform.libc_version),
+        format_version(platform.python),
+    ]
     arguments += [str(folder), *await _ensure_rattler(workspace)]
     try:
         async with asyncio.timeout(_DOWNLOAD_SECONDS):
@@ -84,8 +89,8 @@ async def _fetch(channel: str, platform: HostPlatform, folder: Path, workspace: 
         failure = f"it takes more than {_DOWNLOAD_SECONDS // 60} minutes"
     if failure:
         raise OrchestraError(
-            f"cannot download {platform}: install Python {dotted(OLDEST_PYTHON)} or newer on the host, or "
-            f"name a mirror of conda-forge in ORCHESTRA_CONDA_CHANNEL\n{failure}"
+            f"cannot download {platform}: install Python {format_version(OLDEST_PYTHON)} or newer "
+            f"on the host, or name a mirror of conda-forge in ORCHESTRA_CONDA_CHANNEL\n{failure}"
         )
 
 

@@ -22,7 +22,7 @@ from orchestra.base.records import dataclass
 from orchestra.base.system.haproxy import BUNDLE_EXECUTABLE_PATH as HAPROXY
 from orchestra.base.system.haproxy import BUNDLE_LINK, SYSTEM_FOLDERS
 from orchestra.hosts.fleet.bundles.archives import BundlePart
-from orchestra.hosts.fleet.bundles.platform import HostPlatform, dotted
+from orchestra.hosts.fleet.bundles.platform import HostPlatform, format_version
 from orchestra.hosts.fleet.ssh.shell import RemoteShell
 from orchestra.hosts.services.layout import INSTALL_DIR
 
@@ -235,7 +235,7 @@ async def unpack(shell: RemoteShell, bundle: Bundle) -> None:
         if part.name in missing:
             await _run(shell, what, _ADD_PART, part.name, stdin=part.archive)
     if bundle.release in missing:
-        arguments = bundle.release, python, dotted(bundle.platform.python), *names
+        arguments = bundle.release, python, format_version(bundle.platform.python), *names
         await _run(shell, what, _ADD_RELEASE, *arguments, stdin=bundle.code.archive)
 
 

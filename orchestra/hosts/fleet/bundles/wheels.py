@@ -31,7 +31,7 @@ from orchestra.hosts.fleet.bundles.archives import (
     pack,
     short_hash,
 )
-from orchestra.hosts.fleet.bundles.platform import HostPlatform, dotted
+from orchestra.hosts.fleet.bundles.platform import HostPlatform, format_version
 from orchestra.hosts.fleet.bundles.source import ReleaseSource
 from orchestra.images.workspace import BuildWorkspace
 
@@ -93,7 +93,7 @@ def _resolve_installed(
 ) -> tuple[list[Distribution], list[str]]:
     """Resolves requirements against the libraries on this computer. Returns the suitable, and the missing."""
     tags = platform.tags()
-    if libc_ver() != (platform.libc, dotted(platform.libc_version)):
+    if libc_ver() != (platform.libc, format_version(platform.libc_version)):
         # A wheel with a plain linux_* tag was compiled locally, and may need this computer's C library.
         tags = frozenset(each for each in tags if not each.platform.startswith("linux_"))
     return _resolve(requirements, platform, sys.path, tags)
@@ -157,7 +157,7 @@ def _is_suitable(library: Distribution, wanted: Requirement, platform: HostPlatf
     return (
         bool(library.read_text("RECORD") and not is_editable)
         and wanted.specifier.contains(metadata["Version"], prereleases=True)
-        and pythons.contains(dotted(platform.python))
+        and pythons.contains(format_version(platform.python))
     )
 
 
@@ -177,7 +177,11 @@ async def _download(requirements: Sequence[str], platform: HostPlatform, workspa
     """Downloads the wheels for a platform, and returns a folder into which they are unpacked."""
     workspace.report(f"pip downloads the libraries for {platform}")
     wanted = [str(each) for each in _applicable(requirements, platform)]
-    options = ["--only-binary=:all:", "--implementation=cp", f"--python-version={dotted(platform.python)}"]
+    options = [
+        "--only-binary=:all:",
+        "--implementation=cp",
+        f"--python-version={format_version(platform.python)}",
+    ]
     options += [f"--platform={each}" for each in platform.platform_tags()]
     options += [f"--extra-index-url={each}" for each in extra_indexes(platform)]
     wheels = workspace.new_path()

@@ -1,10 +1,11 @@
-"""Validates writes to a Job's status, for the Job strategy.
+"""Validates writes to a Job's status.
 
 With `spec.managedBy`, the writer may be an external controller.
 
-Source: Kubernetes' ValidateJobStatusUpdate.
+An error that is added to `errors.lenient` rejects only writes that ask for all of Kubernetes' rules, such as
+requests to the REST API. Other writes get a warning, because Orchestra 0.4.0 accepted such objects.
 
-A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+Source: Kubernetes' ValidateJobStatusUpdate.
 """
 
 from collections.abc import Iterator
@@ -44,6 +45,7 @@ def validate_job_status(errors: FieldErrors, new: batch.Job, old: batch.Job) -> 
     old_contradictions = set(_contradictions(old))
     for field, why in _contradictions(new):
         if (field, why) not in old_contradictions:
+            # The ellipsis takes the place of the field's value in the error message.
             errors.lenient.invalid(f"status.{field}", "…", why)
     _validate_progress(errors.lenient, new, old_status)
 
@@ -58,6 +60,7 @@ def _validate_indexes(errors: FieldErrors, spec: batch.JobSpec, field: str, text
     except ValueError as problem:
         errors.invalid(f"status.{field}", text, str(problem))
         return
+    # `indexes` is a set of numbers, and `below` returns those that are less than a limit.
     if len(indexes.below(spec.completions if jobs.is_indexed(spec) else 0)) < len(indexes):
         errors.lenient.invalid(f"status.{field}", text, "must be below the completions of an indexed job")
 

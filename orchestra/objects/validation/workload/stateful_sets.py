@@ -1,6 +1,8 @@
-"""Validates the spec of a StatefulSet, for that kind's strategy.
+"""Validates the spec of a StatefulSet whenever one is created or updated.
 
-`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+`errors` collects the violations. Its methods `with_kubernetes_*` give the field path or the reason (such as
+INVALID) that Kubernetes reports for an error, where Orchestra's own differs. A check of a name's syntax, such
+as `names.dns_label`, returns an error message or None.
 """
 
 from orchestra.objects import intstr, names
@@ -17,12 +19,13 @@ def validate_stateful_set(errors: FieldErrors, obj: apps.StatefulSet) -> None:
     """Checks the spec, and the template's annotation that keeps a pod from running twice (`fencing.py`)."""
     spec = obj.spec
     _validate_templates(errors, spec)
-    # "true" fences the pods with a lease, PINNED is for pods whose data is on one node, and "false" turns
-    # fencing off.
-    fencing = spec.template.metadata.annotations.get(AT_MOST_ONE, "true")
+    # With "true", a pod runs only while its node holds a lease from the control plane, and is not replaced
+    # before that lease expires. PINNED ("pinned") is for pods whose data is on one node: they need no lease,
+    # and are replaced only once their node reports that they have ended. "false" turns the protection off.
+    protection = spec.template.metadata.annotations.get(AT_MOST_ONE, "true")
     path = f"spec.template.metadata.annotations[{AT_MOST_ONE}]"
     errors.with_kubernetes_path("spec.template.metadata", "spec.template").one_of(
-        path, fencing, ("true", PINNED, "false"), optional=False
+        path, protection, ("true", PINNED, "false"), optional=False
     )
     validate_replicas(errors, spec)
     errors.at_least("spec.ordinals.start", spec.ordinals.start, 0)
@@ -47,8 +50,8 @@ def _validate_templates(errors: FieldErrors, spec: apps.StatefulSetSpec) -> None
     for index, claim in enumerate(spec.volumeClaimTemplates):
         path = f"spec.volumeClaimTemplates[{index}]"
         if errors.check_required(f"{path}.metadata.name", claim.metadata.name, names.dns_label):
-            # The ordinal "0" stands for any pod of the set.
-            add_claims(expanded.template.spec, [claim], "0")
+            # This adds the claim's volume. The claim's name includes the pod's, for which any name will do.
+            add_claims(expanded.template.spec, [claim], pod_name="0")
         validate_claim_spec(errors, claim.spec, f"{path}.spec")
     validate_template_and_selector(errors, expanded)
 

@@ -1,8 +1,9 @@
 """The client of the RPC Hello, which asks a member of the store's Raft group for its view of the cluster.
 
-The response has the member's cluster id and member id, its leader, the membership and any problem of its
-disk. A master calls it before its first start, when it has no store yet, and to find out whether it was
-removed. The leader calls it to diagnose a silent follower.
+The members of the group are the masters (the control plane's servers). The response has the member's cluster
+id and member id, the Raft leader that it knows, the membership and any problem of its disk. A master calls
+Hello on its first start, when it has no store yet, and later to find out whether it was removed from the
+group. The Raft leader calls it to find out why a follower does not respond.
 """
 
 import asyncio
@@ -25,7 +26,7 @@ HELLO_SECONDS = 2.0
 
 
 class AskHello(Protocol):
-    """The signature of `ask_hello`, which the simulation tests replace."""
+    """The signature of `ask_hello`. Tests that simulate the network pass their own implementation."""
 
     async def __call__(
         self,
@@ -48,7 +49,8 @@ async def ask_hello(
     """Calls Hello at all addresses concurrently, and returns the response or the error of each.
 
     A member of a cluster other than `cluster` answers with PreconditionFailed; "" accepts any cluster.
-    `member` is a member id, or 0. It is sent in the request, but the server does not read it.
+    `member` is a member id, or 0. It is sent in the request, but the server does not read it. `tls` returns
+    the TLS settings for an address, or None for plain text.
     """
     request = pb.HelloRequest(cluster=cluster, member=member)
     answers = await asyncio.gather(*(_ask(address, request, timeout_seconds, tls) for address in addresses))

@@ -2,8 +2,9 @@
 
 `prober.py` takes a sample by sending ICMP probes for about two seconds, and `checks.py` adds each sample to
 the path's `PathHealth`. Routed probes follow this node's routes to the other node's pod CIDR, as pods'
-packets do. While those get no reply, the prober also tries the VXLAN tunnel and the other node's ordinary
-address.
+packets do. While those get no reply, the prober also tries the VXLAN tunnel, and the other node's own IP
+address (its "node address"), which is outside the pod CIDR. A sample is "silent" if no routed probe got a
+reply.
 """
 
 from collections import deque
@@ -37,7 +38,7 @@ class PathSample:
     large_replies: int = 0
     # The number of replies to probes through the tunnel.
     tunnel_replies: int = 0
-    # The number of replies to probes to the other node's ordinary address.
+    # The number of replies to probes to the node address.
     node_address_replies: int = 0
     # The number of probes that the other node has sent to this node meanwhile.
     probes_from_peer: int = 0
@@ -108,6 +109,8 @@ class PathHealth:
         if self.silent_samples < _SILENT_SAMPLES_FOR_FAULT:
             return
         if sample.node_address_replies >= _PACKETS_MIN:
+            # The other node is reachable, so the network drops the tunnel's packets. If a direct route is
+            # possible, it evidently drops plain packets with pods' addresses as well.
             kind = PathFaultType.PodAddressesDropped if can_route_directly else PathFaultType.TunnelBlocked
             self.fault = PathFault(kind, self._peer)
         elif not sample.node_address_replies:

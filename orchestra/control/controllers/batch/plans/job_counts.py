@@ -1,7 +1,7 @@
 """Counts each pod of a Job exactly once as a success or a failure, even if a master fails at any point.
 
-This is Kubernetes' job tracking with finalizers, called by `jobs.plan`. Counting a pod that has ended takes
-three writes:
+This is Kubernetes' job tracking with finalizers. The Job controller calls it in each reconcile, through the
+function `plan` in `jobs.py` of this folder. Counting a pod that has ended takes three writes:
 
 1. Its uid is added to status.uncountedTerminatedPods.
 2. Its tracking finalizer is removed, after which the pod may disappear.
@@ -10,8 +10,11 @@ three writes:
 Between any two writes, the pod and the status show which step is next. The successes of an Indexed Job need
 no uids, because adding an index to status.completedIndexes twice does no harm.
 
-A `PodEnding` is a pod that has ended, with a verdict on how it counts. Its `failures` are the numbers of
-counted and of ignored failures of the pod's index, including this pod.
+A `PodEnding` is a pod that has ended, with a verdict on how it counts: as a success, not at all, or by an
+action of the Job's podFailurePolicy, such as Ignore or FailIndex. Its `failures` are the numbers of counted
+and of ignored failures of the pod's completion index, including this pod. `earlier_failures` returns the same
+pair without the pod itself. `Indexes` is a set of completion indexes, and its method `below` returns those
+that are less than a limit.
 """
 
 from collections.abc import Mapping, Sequence
