@@ -109,14 +109,14 @@ def _print_sleeping_hint(session: Session, objects: Sequence[ApiObject]) -> None
     The table cannot show them, because scripts expect kubectl's columns. There they look like any workload
     with 0 replicas.
     """
-    from orchestra.objects.validation.workload.scale_to_zero import SLEEPING_KINDS
+    from orchestra.objects.validation.workload.scale_to_zero import SCALE_TO_ZERO_KINDS
 
     # SLEEPING_KINDS are the kinds that can be scaled to zero when idle. `waking_replicas` is the number of
     # replicas that a sleeping workload gets when it wakes.
     names = [
         f"{kind_of(obj).kind.lower()}/{obj.metadata.name}"
         for obj in objects
-        if kind_of(obj) in SLEEPING_KINDS and waking_replicas(obj)
+        if kind_of(obj) in SCALE_TO_ZERO_KINDS and waking_replicas(obj)
     ]
     if names:
         more = f" and {len(names) - _SLEEPING_NAMES_MAX} more" if len(names) > _SLEEPING_NAMES_MAX else ""

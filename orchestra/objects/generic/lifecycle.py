@@ -32,7 +32,7 @@ from orchestra.objects.generic.deletion import (
 from orchestra.objects.kinds import POD, Kind, ObjectT, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.times import time_from_ns
-from orchestra.objects.validation.workload.scale_to_zero import SLEEPING_KINDS
+from orchestra.objects.validation.workload.scale_to_zero import SCALE_TO_ZERO_KINDS
 from orchestra.objects.workloads.scale_to_zero import ASLEEP
 from orchestra.pb import core, meta
 
@@ -215,7 +215,7 @@ def _content_replaced(kind: Kind, new: Any, old: Any, now_ns: int) -> Any:
     yield_to_loop_thread()
     strategy = strategy_of(kind)
     strategy.prepare_update(updated, old, now_ns)
-    if kind in SLEEPING_KINDS and (ASLEEP in old.metadata.annotations or ASLEEP in metadata.annotations):
+    if kind in SCALE_TO_ZERO_KINDS and (ASLEEP in old.metadata.annotations or ASLEEP in metadata.annotations):
         # The annotation ASLEEP marks a workload that was scaled to zero because it was idle. This update may
         # wake it. SLEEPING_KINDS are the kinds that support this.
         from orchestra.objects.workloads.scale_to_zero_updates import update_sleep_state

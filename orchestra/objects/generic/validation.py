@@ -20,7 +20,7 @@ from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.validation.metadata import validate_metadata, validate_metadata_update
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.validation.workload.scale_to_zero import (
-    SLEEPING_KINDS,
+    SCALE_TO_ZERO_KINDS,
     sleeping_warnings,
     validate_sleeping,
 )
@@ -123,5 +123,5 @@ def _validate_object(errors: FieldErrors, obj: ApiObject) -> None:
     kind = kind_of(obj)
     validate_metadata(errors, obj.metadata, kind, getattr(names, strategy_of(kind).name_syntax))
     strategy_of(kind).validate(errors, obj)
-    if kind in SLEEPING_KINDS:
+    if kind in SCALE_TO_ZERO_KINDS:
         validate_sleeping(errors, obj)

@@ -4,6 +4,10 @@
 end of the file map each JSON key to an encoder for its protobuf field. The numbers in this file are field
 numbers.
 
+The document is large, so it is encoded by generators that yield wherever their caller may pause to let other
+tasks run. `Steps` is the type of such a generator, which handles at most ITEMS_PER_STEP items of a list
+between two pauses.
+
 Source of the field numbers: openapiv2/OpenAPIv2.proto in github.com/google/gnostic-models.
 """
 
@@ -22,13 +26,16 @@ _Encode: TypeAlias = Callable[[Any], bytes]
 
 
 class V2ProtobufWriter(V2JsonWriter):
-    """Writes the same parts as its base class, as fields of the messages Document, Paths and Definitions.
+    """Writes the document in parts, as fields of the messages Document, Paths and Definitions.
 
-    Each of the `members` is a (name, JSON value) pair, or None at a point where the consumer may pause.
+    A part has either paths or definitions, and can be cached separately. Its `members` are (name, JSON value)
+    pairs, with None wherever the caller may pause. `is_first` marks the first part of its sort, which matters
+    only to the base class, because JSON needs commas between the parts.
     """
 
     def definitions(self) -> Definitions:
-        return Definitions(2, _schema_in_steps)  # Here 2 is the version of OpenAPI.
+        """Returns a new collector for the schemas that a part's paths refer to."""
+        return Definitions(major=2, encode=_schema_in_steps)
 
     def encode_paths(self, members: Members, is_first: bool) -> Iterator[bytes]:
         return (_field(2, _named(each[0], _path_item(each[1]))) if each else b"" for each in members)

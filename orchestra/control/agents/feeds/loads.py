@@ -1,8 +1,10 @@
-"""Collects the CPU and memory usage ("load") of autoscaled pods from the agents.
+"""Collects the CPU and memory usage ("load") of autoscaled pods from the agents that run them on the nodes.
 
-A HorizontalPodAutoscaler *follows* the pods whose usage it needs, by registering them in `PodLoads`. This
-feed sends each agent the list of followed pods on its node, queries their loads periodically, and stores the
-reports in `PodLoads`. `hub.AgentHub` owns it.
+A HorizontalPodAutoscaler *follows* the pods whose usage it needs, by registering them in `PodLoads`.
+`LoadFeed` sends each agent the list of followed pods on its node, queries their loads periodically, and
+stores the reports in `PodLoads`. `hub.AgentHub`, which serves the connections of all agents, owns it.
+
+A *session* is the gRPC stream of one agent, and its `outbox` is the queue of the messages to send to it.
 """
 
 import asyncio
@@ -19,9 +21,10 @@ from orchestra.pb import agent_v1_pb2 as agent
 GATHER_SECONDS: Final = 0.1
 # The interval between queries, which is that of Kubernetes' metrics-server.
 POLL_SECONDS: Final = 15
-# The pause between the queries to two nodes. It is short, so that all measurement windows nearly match.
+# The pause between the queries to two nodes. It is short, so that all nodes measure nearly the same period.
 NODE_SECONDS: Final = 0.001
-# The first interval for an agent of 0.4.0, which supports only the Measure query and has to be polled.
+# An agent of Orchestra 0.4.0 cannot follow pods. It is polled for the usage of all its pods, through
+# `UsageQueries`. This is the interval between its first two polls.
 FIRST_POLL_SECONDS: Final = 5
 
 
@@ -38,7 +41,10 @@ class LoadFeed:
         self._following: dict[str, AgentSession] = {}
         # The task that queries these sessions periodically.
         self._query_task: asyncio.Task[None] | None = None
+        # The resampler passes reports on to PodLoads. When one pod's load jumps, it first queries all pods of
+        # that autoscaler, so that load which has moved between pods is not counted twice.
         self._resampler = LoadResampler(loads, sessions)
+        # PodLoads calls this with a node's name when the set of followed pods on that node changes.
         loads.on_followed = self._changed
 
     def stop(self) -> None:

@@ -7,7 +7,8 @@ marked as not ready while the pods still run, so that no connection reaches a po
 A sleeping workload's `waking_replicas` are the replicas that it gets back. They are 0 while it is awake.
 
 The scale-to-zero controller (`controllers.scale_to_zero`) decides about each workload. The EndpointSlice
-controller and the APIService availability controller read this index too.
+controller and the APIService availability controller read this index too. A `Key` is a Service's namespace
+and name.
 """
 
 import asyncio
@@ -32,7 +33,7 @@ from orchestra.objects.kinds import (
     kind_of,
 )
 from orchestra.objects.kinds.families import ScalableObject
-from orchestra.objects.validation.workload.scale_to_zero import SLEEPING_KINDS, parse_idle_ns
+from orchestra.objects.validation.workload.scale_to_zero import SCALE_TO_ZERO_KINDS, parse_idle_ns
 from orchestra.objects.workloads.scale_to_zero import SLEEP_AFTER, waking_replicas
 from orchestra.pb import core
 from orchestra.store.informer import Informer, Informers
@@ -54,6 +55,7 @@ class ScaleToZeroEntry:
 
 def idle_ns_of(kind: Kind, workload: ScalableObject) -> int:
     """Returns the idle time after which a workload should sleep, or 0 if it should never sleep."""
+    # SLEEP_AFTER is the annotation that turns scale to zero on. Its value is a duration, such as "10m".
     text = workload.metadata.annotations.get(SLEEP_AFTER)
     # A Deployment copies its annotations to its ReplicaSets, which must not sleep on their own.
     if text is None or (kind in (REPLICA_SET, REPLICATION_CONTROLLER) and controller_of(workload.metadata)):
@@ -65,6 +67,7 @@ def idle_ns_of(kind: Kind, workload: ScalableObject) -> int:
 
 
 def _selects(service: core.Service, labels: Mapping[str, str]) -> bool:
+    # `needs_managed_slices` is true for a Service that has a selector and is not of the type ExternalName.
     return needs_managed_slices(service) and all(labels.get(k) == v for k, v in service.spec.selector.items())
 
 
@@ -89,9 +92,9 @@ class ScaleToZeroIndex:
         self._services = informers.of(SERVICE)
         self._replica_sets = informers.of(REPLICA_SET)
         self._pods = informers.of(POD)
-        self.informers: tuple[Informer, ...] = (self._services, *map(informers.of, SLEEPING_KINDS))
+        self.informers: tuple[Informer, ...] = (self._services, *map(informers.of, SCALE_TO_ZERO_KINDS))
         self._services.subscribe(self._service_changed)
-        for kind in SLEEPING_KINDS:
+        for kind in SCALE_TO_ZERO_KINDS:
             informers.of(kind).subscribe(partial(self._workload_changed, kind))
 
     def selected_by(self, service: Key) -> Iterable[ScaleToZeroEntry]:
@@ -121,7 +124,7 @@ class ScaleToZeroIndex:
         """
         kind = kind_of(obj)
         metadata = obj.metadata
-        if not self.by_uid or kind not in (POD, *SLEEPING_KINDS):
+        if not self.by_uid or kind not in (POD, *SCALE_TO_ZERO_KINDS):
             return ""
         pod = self._pods.get(metadata.namespace, metadata.name) if kind is POD else None
         entry = self.by_uid.get(metadata.uid) or self.owner_of_pod(obj if pod is None else pod)

@@ -1,4 +1,10 @@
-"""Validates the spec of a HorizontalPodAutoscaler (autoscaling/v2), for that kind's strategy."""
+"""Validates the spec of a HorizontalPodAutoscaler (autoscaling/v2) whenever one is created or updated.
+
+`errors` collects the violations. The functions of `names` check the syntax of a name, and return an error
+message or None. For example, `names.path_segment` accepts a name that fits into one segment of a URL path.
+`check_not_empty` reports a field as required if the given value is empty or False. `with_paths` pairs each
+item of a list with its field path. A Quantity's field `string` is its text, such as "500m".
+"""
 
 from typing import Any, Final, Literal
 

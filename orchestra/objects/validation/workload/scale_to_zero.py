@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from orchestra.pb import apps
 
 # The kinds that support scale to zero.
-SLEEPING_KINDS: Final[tuple[Kind[ScalableObject], ...]] = (
+SCALE_TO_ZERO_KINDS: Final[tuple[Kind[ScalableObject], ...]] = (
     DEPLOYMENT,
     STATEFUL_SET,
     REPLICA_SET,
@@ -84,13 +84,13 @@ def sleeping_warnings(obj: ApiObject, template: core.PodTemplateSpec | None = No
     Each warning has a field's path and a message. `template` is the object's pod template, if it has one.
     """
     kind = kind_of(obj)
-    if kind in SLEEPING_KINDS:
+    if kind in SCALE_TO_ZERO_KINDS:
         target = f"the {kind.kind} itself"
     else:
         target = "the workload behind the Service" if kind is SERVICE else _WORKLOADS
     misplaced = f"it has no effect here: {_ADVICE} {target}"
     for key in _keys_like_sleep_after(obj.metadata.annotations):
-        if kind not in SLEEPING_KINDS:
+        if kind not in SCALE_TO_ZERO_KINDS:
             yield Violation(f"metadata.annotations[{key}]", misplaced)
         elif key != SLEEP_AFTER:
             yield Violation(

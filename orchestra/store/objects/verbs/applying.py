@@ -32,7 +32,7 @@ from orchestra.objects.ownership.applies import validate_configuration
 from orchestra.objects.ownership.scales import SCALE
 from orchestra.objects.ownership.scopes import WriteScope
 from orchestra.objects.patches.values import PATCH_BYTES_MAX, exceeds_size, json_size
-from orchestra.objects.validation.workload.scale_to_zero import SLEEPING_KINDS
+from orchestra.objects.validation.workload.scale_to_zero import SCALE_TO_ZERO_KINDS
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, STAYS_DOWN, waking_replicas
 from orchestra.objects.workloads.scale_to_zero_updates import sets_zero_replicas
 from orchestra.store.objects import scaling
@@ -223,7 +223,7 @@ def _merge_manifest(
         # SLEEPING_KINDS are the kinds that Orchestra can scale to zero while they are idle. Such a workload
         # has the annotation ASLEEP, with the replicas that it gets back at the next request to it.
         # `waking_replicas` returns that number, or 0 for any other workload.
-        if kind_of(new) in SLEEPING_KINDS and waking_replicas(new) and sets_zero_replicas(config):
+        if kind_of(new) in SCALE_TO_ZERO_KINDS and waking_replicas(new) and sets_zero_replicas(config):
             # The manifest now asks for zero replicas explicitly, so no request may start the workload again.
             # This value makes the update remove the annotation.
             new.metadata.annotations[ASLEEP] = STAYS_DOWN

@@ -1,8 +1,9 @@
 """Computes the desired default objects of API Priority and Fairness, and the Dangling condition.
 
 The controller in `policy.flow_control` calls these pure functions. As in Kubernetes, a default FlowSchema or
-PriorityLevelConfiguration is either *mandatory* or *suggested*. The masters always own the spec of a
-mandatory object. A user can take over a suggested object by setting its autoupdate-spec annotation to
+PriorityLevelConfiguration is either *mandatory* ("exempt" and "catch-all") or *suggested*. The control plane
+*owns* an object if it resets the object's spec to the default. It always owns a mandatory object. A user can
+take over a suggested object by setting its annotation AUTO_UPDATE (`apf.kubernetes.io/autoupdate-spec`) to
 "false".
 
 Source: k8s.io/kubernetes/pkg/registry/flowcontrol/ensurer.
@@ -33,7 +34,7 @@ def _auto_update(obj: ApiObject) -> bool | None:
 def is_outdated_default(obj: ApiObject) -> bool:
     """Whether an object that is not a default of this release should be deleted.
 
-    That is so if its annotation marks it as owned by the masters, which means that another release made it.
+    That is so if its annotation marks it as owned by the control plane, because then another release made it.
     """
     return bool(_auto_update(obj))
 
@@ -41,7 +42,7 @@ def is_outdated_default(obj: ApiObject) -> bool:
 def corrected_default(stored: ObjectWithSpec, default: ObjectWithSpec) -> ObjectWithSpec | None:
     """Returns a corrected copy of a stored default object, or None if it needs no correction.
 
-    A suggested object without a valid annotation belongs to the masters if its spec was never changed.
+    The control plane owns a suggested object without a valid annotation if its spec was never changed.
     """
     annotated = _auto_update(stored)
     if stored.metadata.name in MANDATORY:

@@ -1,7 +1,10 @@
 """Evaluates the ValidatingAdmissionPolicies that match a request, and applies their bindings' actions.
 
 `reviewer.py` creates a `PolicyReview` for each request. A "form" (a `Resource`) is one API group and version
-in which a kind is served, and `form.stored` is the kind in which its objects are stored.
+in which a kind is served, and `form.stored` is the kind in which its objects are stored. `Attributes`
+describes the request, as in Kubernetes' admission. Its `kinds` are the kinds that the server knows, and its
+`annotate` adds an annotation to the request's audit event. A `BoundPolicy` is a policy with its bindings, and
+it `ignores_errors` if its failurePolicy is Ignore.
 
 Source: k8s.io/apiserver/pkg/admission/plugin/policy.
 """
@@ -34,8 +37,9 @@ _ERRORS: Final[Mapping[str, type[ApiError]]] = {"Forbidden": Forbidden, "Request
 _FAILURES_KEY: Final = "validation.policy.admission.k8s.io/validation_failure"
 # A write reports no more failures than this as warnings, and as many to the audit log.
 _REPORTED_MAX: Final = 64
-# Each cached parameter object adds a comparison to the write's transaction, whose size is limited. Once a
-# write has this many preconditions, further parameters are read from the store instead.
+# `Attributes.lookup` reads an object from a cache, and adds a precondition to the write's transaction: that
+# the object is still unchanged. A transaction's size is limited, so once a write has this many preconditions,
+# further parameter objects are read from the store instead.
 _PRECONDITIONS_MAX: Final = 32
 
 
@@ -64,8 +68,8 @@ class PolicyReview:
         attributes = self._attributes
         param_kind = policy.spec.paramKind
         if param_kind.kind and attributes.kinds.named(param_kind.apiVersion, param_kind.kind) is None:
-            # A master that has just started may not know the kind yet, so wait until it has seen all
-            # CustomResourceDefinitions.
+            # A master that has just started may not know the kind yet. `defined` tracks the custom kinds, so
+            # wait until it has seen all CustomResourceDefinitions.
             await self._objects.defined.catch_up()
         params_form = attributes.kinds.named(param_kind.apiVersion, param_kind.kind)
         if policy.spec.HasField("paramKind") and params_form is None:
@@ -77,8 +81,10 @@ class PolicyReview:
             return
         # For each key of the policy's auditAnnotations, the ordered set of its values.
         annotations: defaultdict[str, dict[str, None]] = defaultdict(dict)
+        # This function runs the policy's expressions, and returns the failures and the audit annotations.
         evaluate = partial(Evaluation.verdict, spec=policy.spec)
         for binding in policy.bindings:
+            # Both the rules and the label selectors of the binding's matchResources have to match.
             if not (
                 binding.match.matching_form(attributes) and await binding.match.selectors.matches(attributes)
             ):
@@ -88,9 +94,10 @@ class PolicyReview:
             except _Misconfigured as error:
                 self._fail(policy, binding, f"failed to configure binding: {error}")
                 continue
-            # The policy's CEL expressions are compiled at their first use, and then kept.
+            # `policy_source` collects the texts of the CEL expressions. They are compiled at their first use.
             policy.programs = policy.programs or await compile_programs(policy_source(policy.spec))
             for each in parameters:
+                # The CEL variable `params` is the object as the REST API would serve it in JSON.
                 params = None if params_form is None or each is None else document_of(params_form, each)
                 verdict = await self._expressions.run(policy.programs, form, params, evaluate)
                 self._record_failures(policy, binding, verdict)
@@ -125,6 +132,7 @@ class PolicyReview:
             found = (await self._objects.list(form.stored, namespace, labels=labels)).items
         if not found and reference.parameterNotFoundAction == "Deny":
             raise _Misconfigured("no params found for policy binding with `Deny` parameterNotFoundAction")
+        # Custom objects may be stored in another version than the one that paramKind names.
         return found if form.stored.is_built_in else await self._objects.converted(found, form)
 
     async def _parameter_by_name(self, kind: Kind, namespace: str, name: str) -> list[ApiObject]:
@@ -140,6 +148,7 @@ class PolicyReview:
         """Records the failed validations of one evaluation, according to the binding's validationActions."""
         actions = binding.spec.validationActions
         for failure in verdict.failures:
+            # `is_error` means that the expression could not be evaluated, as opposed to being false.
             if failure.is_error and policy.ignores_errors:
                 continue
             if "Deny" in actions:
