@@ -3,6 +3,9 @@
 Encoded messages can be concatenated field by field. So an event or a key-value pair is encoded once, cached,
 and reused in the responses of all watches and reads that return it. `header.py` encodes the header, which the
 callers put in front. A cache that exceeds its size is emptied completely.
+
+The imported `kv_message`, `fill_range` and `fill_txn` copy the store's results into ordinary protobuf
+messages, which are then serialized in the usual way.
 """
 
 from collections.abc import Iterator, Sequence
@@ -163,7 +166,7 @@ def encoded_txn(result: TxnResult) -> bytes:
         response = pb.TxnResponse()
         fill_txn(response, result)
         return response.SerializeToString()
-    # The fast path for a transaction of plain puts, which all have the same response.
+    # The fast path for a transaction of puts that return no previous value: they all have the same response.
     op = pb.ResponseOp()
     op.response_put.header.revision = results[0].revision
     body = op.SerializeToString()

@@ -108,8 +108,8 @@ MISSING_LEADER_KEY: Final = RpcStatus(Code.UNKNOWN, '"leader" field must be prov
 WATCH_RANGE_EMPTY: Final = "mvcc: watcher range is empty"
 WATCH_DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 
-# The status for each error type of the store or a Raft member. The status for StoreUnavailable depends on the
-# member's state, so `handlers.MethodFactory` chooses it.
+# The status for each error type of the store or a Raft member. The store's error `StoreUnavailable` is not
+# listed: its status depends on the member's state, so `handlers.MethodFactory` chooses it.
 STATUSES: Final[Mapping[type[Exception], RpcStatus]] = {
     mvcc.Compacted: COMPACTED,
     mvcc.FutureRevision: FUTURE_REVISION,
@@ -123,8 +123,10 @@ STATUSES: Final[Mapping[type[Exception], RpcStatus]] = {
     mvcc.KeyNotFound: KEY_NOT_FOUND,
     mvcc.ValueProvided: VALUE_PROVIDED,
     mvcc.LeaseProvided: LEASE_PROVIDED,
+    # etcd's NOSPACE alarm is active.
     mvcc.SpaceExceeded: NO_SPACE,
     mvcc.Corrupt: CORRUPT,
+    # The disk is full.
     NoSpace: NO_SPACE,
     membership.MemberNotFound: MEMBER_NOT_FOUND,
     membership.MemberExists: MEMBER_EXISTS,
@@ -132,9 +134,12 @@ STATUSES: Final[Mapping[type[Exception], RpcStatus]] = {
     membership.NotALearner: MEMBER_NOT_LEARNER,
     membership.LearnerNotReady: LEARNER_NOT_READY,
     membership.TooManyLearners: TOO_MANY_LEARNERS,
+    # After the requested change of the membership, no majority of the voters would be active.
     membership.UnhealthyCluster: NOT_ENOUGH_STARTED,
+    # An earlier change of the membership has not finished.
     membership.ChangeUnderWay: UNHEALTHY,
     membership.InvalidMember: MEMBER_BAD_URLS,
+    # The target of a leadership transfer is unknown, has no vote, or is too far behind.
     membership.CannotLead: BAD_TRANSFEREE,
 }
 
@@ -160,6 +165,7 @@ def status_of(error: Exception) -> RpcStatus | None:
         status = STATUSES.get(cls)
         if status is not None:
             return status
+    # This is the base class of the errors with which the store refuses a request.
     if isinstance(error, mvcc.CommandRefused):
         return RpcStatus(Code.INVALID_ARGUMENT, f"etcdserver: {error}")
     return None

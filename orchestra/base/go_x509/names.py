@@ -41,7 +41,7 @@ def is_domain(name: str) -> bool:
 
 
 def is_domain_constraint(constraint: str) -> bool:
-    """Like `is_domain`, but a constraint may begin with a dot."""
+    """Like `is_domain`, for a domain in a CA certificate's name constraints, which may begin with a dot."""
     return constraint != "." and is_domain(constraint.removeprefix("."))
 
 

@@ -50,6 +50,7 @@ def _output_format(session: Session) -> str:
 def _print_members(session: Session, response: api.MembersResponse, output_format: str) -> None:
     from orchestra.cli.printing.tables import plain_table
 
+    # `name`, `row` and `wide_row` format one member. `members_data` converts the response to a dictionary.
     members = sorted_members(response.members)
     if output_format == "name":
         session.write("".join(name(member) + "\n" for member in members))
@@ -148,6 +149,7 @@ async def _add(session: Session) -> int:
     if output_format:
         _print_members(session, response, output_format)
         return 0
+    # `response.added` is the new member's ID.
     added = find_member(response, response.added)
     suffix = " as learner" if added.learner else ""
     session.print_line(f"Member {added.id} ({new}) added to cluster {response.cluster}{suffix}")
@@ -159,6 +161,7 @@ async def _add(session: Session) -> int:
         f"--peer-listen {options.peer_addresses[0]} --join {api_addresses}"
     )
     if not all(map(is_loopback, options.peer_addresses)):
+        # An "open" cluster is one without TLS and authentication.
         session.print_line(
             "Unless the cluster is open, add --token with the string of: orchestra token create --role master"
         )

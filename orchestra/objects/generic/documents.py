@@ -1,7 +1,8 @@
 """Converts between stored objects and the JSON documents that admission webhooks and CEL expressions see.
 
-The kind may be built in or custom. `form` is the API group and version that the webhook or policy asks for,
-which may differ from the version in which the kind is stored.
+The kind may be built in or custom. `form` is the API group and version that the webhook or admission policy
+asks for, and `form.message` is its protobuf class. `form.stored` describes the kind as the store keeps it,
+which may be in another version. `form.from_stored` and `form.to_stored` convert an object between the two.
 """
 
 from typing import TYPE_CHECKING, Any, cast
@@ -25,6 +26,7 @@ def document_of(form: Resource, obj: ApiObject) -> dict[str, Any]:
     """
     api_version = form.api_version if form.stored.is_built_in else cast("custom.CustomObject", obj).apiVersion
     # `with_expanded_fields` expands the managed fields, which the store keeps in a compact encoding.
+    # `served_json` returns a dictionary with exactly the fields that Kubernetes' API server would write.
     return {
         "apiVersion": api_version,
         "kind": form.kind,
@@ -35,14 +37,17 @@ def document_of(form: Resource, obj: ApiObject) -> dict[str, Any]:
 def object_of(form: Resource, document: dict[str, Any], *, strict: bool = False) -> Decoded[Any]:
     """Decodes a document in `form`. Returns the object of the stored kind, and the decoding problems.
 
-    It does not check apiVersion and kind. Of a custom object it checks only the metadata: the write path
-    prunes and validates the rest later. With `strict`, unknown fields are problems too. Raises: BadRequest.
+    It does not check apiVersion and kind. Of a custom object it checks only the metadata: the rest is pruned
+    and validated when the object is written. With `strict`, unknown fields are problems too.
+
+    Raises: BadRequest.
     """
     body = {name: value for name, value in document.items() if name not in ("apiVersion", "kind")}
     # `managedFields: []` asks for a reset. `with_explicit_reset` keeps that request from being lost in
     # protobuf, where an empty list is the same as none.
     decoded = decode(form.message, with_explicit_reset(body), strict=strict)
-    # `clear_zeros` normalizes the message to what Kubernetes would see: no zero values in plain fields, for
-    # example. `adopt` records the kind in a custom object, because all custom kinds share one message class.
+    # `clear_zeros` normalizes the message to what Kubernetes would see: for example, it unsets a field with a
+    # zero value unless the field is a pointer in Go. `adopt` records the kind in a custom object, because all
+    # custom kinds share one message class.
     clear_zeros(decoded.message)
     return Decoded(form.to_stored(form.adopt(decoded.message)), decoded.problems)

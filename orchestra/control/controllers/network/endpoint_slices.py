@@ -10,6 +10,9 @@ exceeded, the pod changes of each Service are delayed for a few seconds and writ
 Two features of Orchestra also affect the slices. With scale to zero (`sleeping_workloads`), the endpoints of
 an idle workload are *withdrawn*, that is, marked as not ready while its pods still run. And when many nodes
 are lost at once, they are *cut off*: their pods count as not ready before the pods' statuses show it.
+
+A slice is *managed* if its `managed-by` label names this controller. In event handlers, `latest(old, new)` is
+the object's new state, or its last state if it was deleted.
 """
 
 from collections.abc import Iterable, Sequence
@@ -105,9 +108,11 @@ async def write_slices(
     """Makes the writes of a plan, and returns the updated and the created slices."""
 
     async def delete(endpoint_slice: discovery.EndpointSlice) -> None:
+        # `unless_gone` ignores the error if the slice no longer exists or has been replaced.
         await unless_gone(writes.delete(key, endpoint_slice))
 
-    # Updates come first, because they remove the endpoints of stopping pods.
+    # Updates come first, because they remove the endpoints of stopping pods. `run_in_batches` runs a limited
+    # number of writes concurrently, and returns their results.
     updated = await run_in_batches([partial(writes.update, key, changed) for changed in plan.update])
     await run_in_batches([partial(delete, endpoint_slice) for endpoint_slice in plan.delete])
     return updated + await run_in_batches([partial(writes.create, key, new) for new in plan.create])
@@ -121,11 +126,14 @@ class EndpointSlicesReconciler:
     ) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._now_ns = context.clock.monotonic_ns
+        # Makes this controller's writes, and can wait until the informers' caches show them.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._services = context.informers.of(SERVICE)
         self._pods = context.informers.of(POD)
         self._slices = context.informers.of(ENDPOINT_SLICE)
         self._slices.add_index(BY_SERVICE, service_of)
+        # The Services' selectors, kept in `context.selections`: an index, shared by all controllers, of which
+        # selectors match which pods. The selector NOTHING matches no pod.
         self._selectors = ControllerSelectors(context.selections, self._pod_changed)
         self._pending: dict[Key, _PendingChanges] = {}
         self._rate_limiter = TokenBucketLimiter(
@@ -140,7 +148,8 @@ class EndpointSlicesReconciler:
         # The zone of each node that has one, by node name.
         self._zones: dict[str, str] = {}
         self._recorder = context.recorder("endpoint-slice-controller")
-        # Created when the first Service asks for topology aware routing.
+        # Tracks the allocatable CPU of each zone, and records Events about a Service's topology hints. It is
+        # created when the first Service asks for topology aware routing.
         self._zone_capacities: ZoneCapacities | None = None
         nodes = self._nodes = context.informers.of(NODE)
         nodes.subscribe(self._node_changed)
@@ -240,7 +249,8 @@ class EndpointSlicesReconciler:
         if service.metadata.HasField("deletionTimestamp") or not needs_managed_slices(service):
             return DONE
         pending = self._pending.setdefault(key, _PendingChanges())
-        # The slices of a Service whose workload may scale to zero get a full plan, and are never delayed.
+        # `selected_by` returns the workloads behind the Service that may scale to zero. If there is one, the
+        # slices get a full plan, and are never delayed.
         may_scale_to_zero = any(self._scale_to_zero_index.selected_by(key))
         versions = _resource_versions(service, slices)
         # Whether only pods have changed since the slices were last up to date.
@@ -269,6 +279,7 @@ class EndpointSlicesReconciler:
             has_only_pod_changes and not may_scale_to_zero and not has_topology_aware_routing(service)
         )
         observed = self._observe(service, slices, changed if is_incremental else None, may_scale_to_zero)
+        # The plan is computed in steps, between which other tasks of the event loop can run.
         plan = await run_time_sliced(endpoint_slices.plan_in_steps(observed))
         if count := len(plan.create) + len(plan.update) + len(plan.delete):
             pending.written_ns = self._now_ns()
@@ -279,6 +290,7 @@ class EndpointSlicesReconciler:
         for endpoint_slice in plan.delete:
             del versions[endpoint_slice.metadata.name]
         pending.versions = versions | _resource_versions(service, written)
+        # The cooldown is a pause before this Service's next reconcile. It grows with the number of endpoints.
         return ReconcileResult(cooldown_ns=cooldown_ns_for(sum(len(each.endpoints) for each in slices)))
 
     def _observe(

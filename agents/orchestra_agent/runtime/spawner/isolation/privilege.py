@@ -3,8 +3,16 @@
 Users and groups are those of the container's own /etc/passwd and /etc/group. The fields of a line are
 name:password:uid:gid:comment:home:shell in the first, and name:password:gid:members in the second.
 
-This runs in a child of the spawner, the process that starts a node's containers. `protocol.SecuritySettings`
-documents each key of `security`. Source: credentials(7), capabilities(7).
+This runs in a child of the spawner, the process that starts a node's containers. Besides the keys that mirror
+a securityContext, the dictionary `security` has these (`protocol.SecuritySettings` documents all):
+
+    capabilities  a mask with one bit for each capability that the container gets
+    is_ambient    whether they become ambient capabilities, so that a user other than root has them too
+    of_image      whether the container runs an image, as opposed to a program among the node's own files
+    keeps_groups  whether the process keeps the agent's supplementary groups instead of getting its own
+    devices       the paths of the node's devices that also appear in the container's /dev
+
+Source: credentials(7), capabilities(7).
 """
 
 from __future__ import annotations
@@ -35,8 +43,8 @@ def restrict(security: SecuritySettings, seccomp_filter: bytes) -> None:
     mask = security["capabilities"]
     if security["is_batch"]:
         os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
-    # Once this process has the container's user, others there could read its descriptors until exec closes
-    # them.
+    # Once this process has the container's user, other processes of that user could read its descriptors
+    # until exec closes them. Clearing the "dumpable" attribute with prctl(2) prevents that.
     syscalls.forbid_tracing()
     is_root = os.geteuid() == 0
     # `new_privileges` is allowPrivilegeEscalation.
@@ -48,7 +56,7 @@ def restrict(security: SecuritySettings, seccomp_filter: bytes) -> None:
             if not mask >> capability & 1 and not syscalls.drop_from_bounding_set(capability):
                 break
     # Only root keeps capabilities through exec. But with no_new_privs, a program gets its file's capabilities
-    # only if the process had them before. `of_image` means that the container runs an image.
+    # only if the process had them before.
     keeps_capabilities = is_root and security["of_image"]
     if keeps_capabilities:
         syscalls.keep_capabilities()
@@ -104,8 +112,8 @@ def use_image_user(security: SecuritySettings) -> None:
     """
     root = None
     if security["hides_accounts"]:
-        # This clone is the root without the mounts in it. Before Linux 5.2 the volume's files are used
-        # instead.
+        # open_tree(2) clones the root mount without the volumes that are mounted in it. Before Linux 5.2 that
+        # fails, and the volume's files are used instead.
         with contextlib.suppress(OSError):
             root = syscalls.clone_mount("/")
     try:

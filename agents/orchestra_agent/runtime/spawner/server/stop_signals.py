@@ -1,10 +1,10 @@
 """Finds out whether a container's PID 1 has a handler for its stop signal.
 
 The kernel drops a signal for which PID 1 has no handler, so under containerd such a program runs until its
-grace period is over. The spawner, which is the parent process of all containers, kills it earlier. /proc
-cannot answer the question: tini and systemd wait for blocked signals, and Node.js has a handler that only
-raises the signal again. So the spawner traces the process, because a tracer sees each signal that the kernel
-is about to drop.
+grace period is over. The spawner, which is the parent process of all containers, instead kills it when the
+signal is dropped. The signal masks in /proc do not show whether a program will react to the signal: tini and
+systemd wait for blocked signals, and Node.js has a handler that only raises the signal again. So the spawner
+traces the process, because a tracer sees each signal that the kernel is about to drop.
 
 Source: pid_namespaces(7); ptrace(2), "Signal-delivery-stop".
 """
