@@ -33,9 +33,10 @@ from orchestra.objects.findings.finding import join_first_names
 
 
 def load_fleet(session: Session, words: Sequence[str] = (), roles: Sequence[str] = ()) -> SavedFleet:
-    """Returns the context's saved fleet, merged with the hosts of -f or of the arguments `words`.
+    """Returns the saved fleet, merged with the hosts of the inventory file (-f) or of the arguments `words`.
 
-    `roles` are the roles of the hosts in `words`.
+    Unless the user names a fleet, it is that of the current context, as in a kubeconfig. `roles` are the
+    roles of the hosts in `words`.
     """
     options = session.options
     if options.filename and words:
@@ -44,7 +45,8 @@ def load_fleet(session: Session, words: Sequence[str] = (), roles: Sequence[str]
         raise UsageError("--timeout must be more than 0, such as 5m")
     if options.filename:
         given = load_inventory(Path(options.filename))
-        # An Ansible inventory may have hosts without a role, which are skipped.
+        # An Ansible inventory may have hosts without a role, which are skipped. `left_out` has their names,
+        # by their Ansible groups. `join_first_names` lists the first few, and counts the rest.
         for groups, names in given.left_out.items():
             session.warn(
                 f"warning: left out, because the group {groups} gives no role: {join_first_names(names)}. "
@@ -52,7 +54,7 @@ def load_fleet(session: Session, words: Sequence[str] = (), roles: Sequence[str]
             )
     else:
         hosts = parse_hosts(words) if words else ()
-        given = Inventory("", tuple(replace(host, roles=frozenset(roles)) for host in hosts))
+        given = Inventory(name="", hosts=tuple(replace(host, roles=frozenset(roles)) for host in hosts))
     saved = SavedFleet(options.context, given, from_arguments=bool(words))
     for host in given.hosts:
         _check_settings(host)
@@ -63,7 +65,10 @@ def load_fleet(session: Session, words: Sequence[str] = (), roles: Sequence[str]
 async def connect_to_fleet(
     session: Session, saved: SavedFleet, *, changes: bool = True
 ) -> AsyncIterator[FleetOperation]:
-    """Opens the SSH connections for a command. With `changes`, it also locks the fleet for changes."""
+    """Opens the SSH connections, and yields the object that runs a command's steps on the hosts.
+
+    With `changes`, it also locks the fleet for changes.
+    """
     options = session.options
     progress = FleetProgress(session.out)
 
@@ -92,8 +97,8 @@ async def connect_to_fleet(
 async def backup_to_restore(session: Session) -> AsyncIterator[FleetRestore | None]:
     """Fetches and verifies the backup of --restore and its key file, before any host is changed.
 
-    The key file has the cluster's secret keys, and is kept apart from the backup. Without --restore, this
-    yields None.
+    It yields the object that restores the backup onto the hosts, or None without --restore. The key file has
+    the cluster's secret keys, and is kept apart from the backup.
     """
     options = session.options
     # `fleet add` has no such flag.
@@ -111,7 +116,8 @@ async def backup_to_restore(session: Session) -> AsyncIterator[FleetRestore | No
         key_file = (
             Path(options.key_file or f"{file}.keys") if options.key_file or file == Path(location) else None
         )
-        # The backup of an "open" cluster, which has neither TLS nor authentication, has no keys.
+        # `restored_keys` checks that the key file belongs to the backup. It returns None for the backup of an
+        # "open" cluster, which has neither TLS nor authentication, and so no keys.
         if restored_keys(store_in_backup(file), key_file) is None:
             raise OrchestraError(
                 f"{location}: is of an open cluster, and a fleet is secure: restore it by hand"
@@ -126,10 +132,12 @@ def _check_settings(host: InventoryHost) -> None:
     """Validates the flags that the inventory gives a host's master and agent. Raises: UsageError."""
     for role, settings, flags in (
         (MASTER, host.master, master_flags.FLAGS),
+        # `agent_flags` leaves out the node labels that an agent may not set on its own Node.
         (AGENT, agent_flags(host), agent.FLAGS),
     ):
         where = f"the {role} of {host.target}"
         check_values(flags, settings, where)
+        # MANAGED_FLAGS are those that `orchestra fleet` sets itself, or on whose defaults it relies.
         if managed := [flag for flag in MANAGED_FLAGS[role] if flag in settings]:
             raise UsageError(f'{where}: a fleet decides "{managed[0]}" itself: take it out of the inventory')
         if not str(settings.get("data-dir", "/")).startswith("/"):

@@ -5,7 +5,8 @@ and writes this file. `orchestra service` reads it to report the status, and to 
 
 Processes are named by an "identity" (see `process_identity`) and not by a pid, since pids are reused.
 
-One release stops the supervisor of another, so fields may be added to the file, but never renamed or changed.
+A supervisor may be stopped by the `orchestra service` of another Orchestra release. So fields may be added to
+the file, but never renamed or changed.
 """
 
 import contextlib

@@ -2,6 +2,10 @@
 
 `build.py` calls this for `orchestra push`. Each platform is built separately, because Docker's classic image
 store cannot hold a multi-platform image.
+
+The result is an `ImageTree`: an OCI manifest with its blobs, or an index of such manifests. A `NodeTarget`
+states what a node offers, or what an image needs of a node; here that is only the platform. The
+`BuildWorkspace` provides paths for temporary files (`new_path`), and prints messages to the user (`report`).
 """
 
 import asyncio
@@ -132,8 +136,8 @@ class DockerfileBuild:
                     f"docker without buildx would pass over {ignore.file}: "
                     "save it as .dockerignore in UTF-8, or install buildx"
                 )
-        # Docker from a snap cannot read our cache folder, so copies are made only when they are needed. A
-        # plain file is in UTF-8, with LF line ends and no byte order mark.
+        # Docker from a snap cannot read the workspace's files, so copies are made only when they are needed.
+        # A plain file is in UTF-8, with LF line ends and no byte order mark.
         if is_missed or not is_plain(file):
             file = write_lines(self._workspace.new_path() / file.name, lines_of(file))
         if not ignore or (is_docker and file == self._dockerfile):
@@ -183,6 +187,8 @@ class DockerfileBuild:
         lines: list[str] = []
         if await _run(save, lines.append, archive if builder.name == "docker" else None):
             raise BuildError("\n".join([f"{builder.name} cannot save the image {tag}:", *lines[-20:]]))
+        # `read_archive` returns the archive's images with their names. If the first is an index,
+        # `image_for_node` selects the manifest for this platform.
         image = (await read_archive(archive, self._workspace))[0].image.image_for_node(NodeTarget(platform))
         archive.unlink()
         return image

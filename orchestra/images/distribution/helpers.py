@@ -38,6 +38,8 @@ async def saved_logins(host: str, repository: str, warn: Callable[[str], None]) 
     """
     logins: list[Login] = []
     try:
+        # `own_logins` and `own_helper` read this user's config.json: the credentials that are saved in it,
+        # and the name of the helper for this registry.
         logins = own_logins(host, repository)
         if name := own_helper(host):
             login = await _query_helper(name, host)
@@ -89,9 +91,11 @@ async def _query_helper(name: str, host: str) -> Login:
         return Login()
     if code:
         # A helper prints its errors to standard output, but JSON there may have the secret.
+        # `error_text_of` reduces the output to one short line that is safe to print.
         message = error_text_of(output.printed[2] if not answer or answer.startswith(b"{") else answer)
         raise FormatError(f"{program} has failed for {host}: {message or f'exit code {code}'}")
     try:
+        # `load_object` parses a JSON object. `member` reads one of its keys, and checks the value's type.
         fields = load_object(answer, "its answer", _OUTPUT_BYTES_MAX)
         # Go matches JSON keys regardless of case.
         fields = {key.lower(): value for key, value in fields.items()}
@@ -116,4 +120,5 @@ async def _run(path: str, server: str) -> tuple[int | None, _Output]:
         return process.get_returncode(), output
     finally:
         process.close()
+        # This waits for the exit even if the task is cancelled again.
         await run_to_completion(output.exited.wait())

@@ -1,5 +1,6 @@
-"""Scheduled backups, which the leading master takes, stores in a folder or in S3, and verifies.
+"""Takes scheduled backups of the cluster's store, keeps them in a folder or in S3, and verifies them.
 
-Start with `scheduled`, which writes each backup file. `job` and `worker` then store it (`destinations`) and
-test it (`trial_restore`) in a child process. `plan` decides when a backup is due and which ones expire.
+This runs on the leading master, the control plane server that runs the controllers. Start with `scheduled`,
+which writes each backup file. In a child process, `job` and `worker` then store the file (`destinations`) and
+restore it as a test (`trial_restore`). `plan` decides when a backup is due and which ones expire.
 """

@@ -25,11 +25,11 @@ _CACHE_SECONDS: Final = 30.0
 
 
 class MasterEndpoints:
-    """Returns the IP address and the port of each live master when called. It implements ApiEndpoints.
+    """A callable that returns the IP address and the API port of each running master.
 
-    `own_address` returns this master's HOST:PORT, where HOST is empty if it listens on all addresses.
-    `is_advertised` is true if the user has set that address with --advertise. It may then belong to a proxy,
-    and is listed unchanged.
+    `backend` is the store that the masters share, which also knows their addresses. `own_address` returns
+    this master's HOST:PORT, where HOST is empty if it listens on all addresses. `is_advertised` is true if
+    the user has set that address with --advertise. It may then belong to a proxy, and is listed unchanged.
     """
 
     def __init__(
@@ -44,7 +44,8 @@ class MasterEndpoints:
         self._network = network
         self._own_address = own_address
         # IP addresses that are replaced in the result. For a pod, 127.0.0.1 is the pod itself, so a master
-        # that listens there also listens on LOCAL_API_HOST, which pods can reach.
+        # that listens there also listens on LOCAL_API_HOST: another fixed address in 127.0.0.0/8, which is
+        # routed from a pod to its node.
         self._substitutes = {} if is_advertised else {"127.0.0.1": LOCAL_API_HOST}
         # For each host: its IP address or "", and the event loop time at which that expires.
         self._resolved: dict[str, tuple[str, float]] = {}
@@ -67,7 +68,8 @@ class MasterEndpoints:
 
     async def _address_of(self, host: str) -> str:
         """Returns one IP address for a host, of the Service's IP family if possible, or "" if it has none."""
-        if not ip_problem(host):
+        is_ip_address = not ip_problem(host)
+        if is_ip_address:
             return host
         if not host:
             # Addresses on an interface with a default route come first. The others may belong to container
@@ -86,6 +88,7 @@ class MasterEndpoints:
             found = sorted(
                 {str(each[4][0]) for each in answers}, key=lambda ip: (ip_address(ip).is_loopback, ip)
             )
+        # The primary IP family is that of the cluster's first Service CIDR.
         primary = [each.version for each in self._network.ranges.services[:1]]
         # This picks the first address of the primary family, and strips an IPv6 zone.
         return min(found, key=lambda each: ip_address(each).version not in primary).partition("%")[0]

@@ -1,8 +1,9 @@
 """Helpers for the ClusterTrustBundles that a pod mounts through a projected volume.
 
-For each projection, the leading master sends the node the matching certificates as a synthetic ConfigMap,
-which is not in the store. The agent treats it like any other ConfigMap: it caches it, updates volumes when it
-changes, and can start pods with it while no master is reachable.
+For each projection, the control plane sends the node the matching certificates as a synthetic ConfigMap,
+which is not in the store. The agent (the node daemon, like the kubelet) treats it like any other ConfigMap:
+it caches it, updates volumes when it changes, and can start pods with it while the control plane is
+unreachable.
 """
 
 import re
@@ -12,6 +13,7 @@ from typing import Final
 from orchestra.objects.pods import token_volume
 from orchestra.pb import core
 
+# The size limit of one ClusterTrustBundle's PEM text, and of all certificates that one projection matches.
 BUNDLE_BYTES_MAX: Final = 1 << 20
 # The keys of a synthetic ConfigMap: the PEM text, or an error message. It has neither if no bundle matches.
 CERTIFICATES: Final = "certificates"
@@ -21,6 +23,7 @@ _CERTIFICATE_BLOCK: Final = r"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]*)----
 
 def projected_bundles(pod: core.Pod) -> Iterator[core.ClusterTrustBundleProjection]:
     """Yields the clusterTrustBundle projections in a pod's volumes."""
+    # A slice is faster to iterate than the repeated field itself.
     for volume in pod.spec.volumes[:]:
         source = volume.volumeSource
         # Nearly every pod has the ServiceAccount's token volume. Comparing is faster than reading its parts.

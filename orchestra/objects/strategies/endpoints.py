@@ -3,9 +3,10 @@
 An Endpoints object lists all addresses behind a Service. It is the predecessor of EndpointSlices. The base
 class in `strategy.py` documents each attribute and hook of a strategy.
 
-A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
-a warning, because Orchestra 0.4.0 accepted such objects. Syntax checks return an error message, or None if
-the text is valid.
+A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes, such as
+those through Orchestra's gRPC API, just get a warning, because Orchestra 0.4.0 accepted such objects. Syntax
+checks (`names.*` and `*_problem`) return an error message, or None if the text is valid. `errors.check`
+applies one to a value, and returns whether it passes.
 """
 
 from collections.abc import Iterator, Sequence
@@ -74,6 +75,7 @@ class EndpointsStrategy(Strategy[core.Endpoints]):
             if not subset.addresses and not subset.notReadyAddresses:
                 errors.required(path, "must specify `addresses` or `notReadyAddresses`")
             for field in ("addresses", "notReadyAddresses"):
+                # A slice is faster to iterate than the repeated field itself.
                 for number, address in enumerate(getattr(subset, field)[:]):
                     if not _is_trivially_valid(address):
                         _validate_address(errors, address, f"{path}.{field}[{number}]")
@@ -107,7 +109,8 @@ class EndpointsStrategy(Strategy[core.Endpoints]):
 def _is_trivially_valid(address: core.EndpointAddress) -> bool:
     """Whether an address is of the common form that needs no full validation.
 
-    This is a fast path, because each write checks up to a thousand addresses.
+    This is a fast path, because each write checks up to a thousand addresses. The common form has no
+    hostname, a valid node name, and an IPv4 address outside special ranges such as loopback.
     """
     is_plain = is_plain_ipv4_endpoint(address.ip) and not address.HasField("hostname")
     return is_plain and not names.dns_subdomain(address.nodeName)
@@ -115,6 +118,7 @@ def _is_trivially_valid(address: core.EndpointAddress) -> bool:
 
 def _validate_address(errors: FieldErrors, address: core.EndpointAddress, path: str) -> None:
     if errors.check(f"{path}.ip", address.ip, ip_problem):
+        # This rejects addresses at which other machines cannot reach an endpoint, such as loopback.
         errors.lenient.check(f"{path}.ip", address.ip, endpoint_problem)
     if address.hostname:
         errors.check(f"{path}.hostname", address.hostname, names.dns_label)

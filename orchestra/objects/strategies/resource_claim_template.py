@@ -3,8 +3,8 @@
 A ResourceClaimTemplate describes the ResourceClaim to create for each pod that refers to it. The base class
 in `strategy.py` documents each attribute and hook of a strategy.
 
-A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
-a warning, because Orchestra 0.4.0 accepted such objects.
+A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes, such as
+those through Orchestra's gRPC API, just get a warning, because Orchestra 0.4.0 accepted such objects.
 """
 
 from orchestra.objects.defaults import set_device_claim_defaults

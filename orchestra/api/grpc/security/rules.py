@@ -3,6 +3,11 @@
 A right is a permission such as "get this pod", expressed as RBAC `Attributes`. An `AccessRule` returns the
 rights for one request, and access control checks all of them before the handler runs. EVERYTHING is the right
 that only a cluster-admin has. A master refuses to start if one of its methods has no rule.
+
+`any_user` is the rule that every authenticated caller passes. `requires_orchestra_right` asks for a right in
+Orchestra's own API group, where `members` are the masters and `snapshots` are backups of the store. An agent
+is the node daemon, like the kubelet. CONNECT_AGENT is the right to connect as one, and with a name, to act
+for that node. JOIN_AGENT and JOIN_MASTER are the rights to join the cluster as a node or as a master.
 """
 
 from collections.abc import Mapping, Sequence
@@ -93,7 +98,9 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "Pods": _usage_rule("pods"),
         "Stats": _named_rule(Attributes("get", "", "nodes", subresource="proxy"), "name"),
     },
-    # The handlers omit what the caller may not read. Those of CopyHistory and AddMarks accept only masters.
+    # This service explains why an object is not in its desired state (Why) and how a URL is routed (WhyUrl),
+    # and reports the cluster's state and its last 24 hours. The handlers omit what the caller may not read.
+    # Those of CopyHistory and AddMarks, by which masters exchange that history, accept only masters.
     "insight.v1.Insight": dict.fromkeys(
         ("Overview", "Why", "WhyUrl", "History", "CopyHistory", "AddMarks"), any_user
     ),
@@ -122,8 +129,9 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "PutVolume": _admin_rule("update", "snapshots"),
     },
     "agent.v1.Agents": {
-        # The handler of Session checks the name of the node that registers. The Push calls must present a
-        # random ID that was sent only to that node.
+        # Session is an agent's long-lived stream, and its handler checks the name of the node that registers.
+        # The Push calls deliver logs, exec streams and resource usage that a master has asked for. They must
+        # present a random ID that was sent only to that node.
         **dict.fromkeys(("Session", "PushLog", "PushStream", "PushUsage"), requires_right(CONNECT_AGENT)),
         # With these two, a node reports that its agent has died and that its pods still run.
         **dict.fromkeys(("Vouch", "Attend"), _named_rule(CONNECT_AGENT, "node")),
@@ -148,6 +156,8 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "ListCredentials": requires_orchestra_right("list", "credentials"),
         "Revoke": _admin_rule("delete", "credentials", "token", "user", "node", "master"),
         "Status": requires_orchestra_right("get", "security"),
+        # Secure turns on authentication in a cluster that has none. RotateAuthority replaces the cluster's
+        # CA. RotateSecretKey replaces the key that encrypts Secrets, and Encrypt extends it to more kinds.
         **dict.fromkeys(
             ("Secure", "RotateAuthority", "RotateSecretKey", "Encrypt"), _admin_rule("update", "security")
         ),

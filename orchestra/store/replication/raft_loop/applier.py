@@ -3,6 +3,10 @@
 The Raft loop (`driver.py`) calls it with one "slice" of entries at a time, and yields to the event loop
 between slices. The data of an entry is a header followed by an encoded command. The header names the member
 that proposed the command, and its sequence number there.
+
+A "proposal" is a write that this member has submitted to Raft, and whose caller waits for the result. The
+`LocalStore` serves reads and watches from the state machine, and its `applied()` notifies the watches.
+`WrongIdentity` is the storage error for data that belongs to another member, cluster or version of Orchestra.
 """
 
 from collections.abc import Callable, Sequence
@@ -67,12 +71,15 @@ class EntryApplier:
                 break
             if entry.term != self.applied_term:
                 self.applied_term = entry.term
+                # Proposals that were sent in earlier terms can no longer commit, so they are sent again.
                 proposals.on_term_applied(entry.term)
             if entry.kind is not EntryKind.NORMAL or not entry.data:
+                # The entry has no command, so only the applied index advances.
                 machine.skip(entry.index)
                 continue
             proposer, sequence = unpack_entry_header(entry.data)
             proposal = proposals.pop(sequence) if proposer == self._own_id else None
+            # A proposal may still have the command in its decoded form, which saves decoding the entry.
             if proposal is not None and proposal.decoded is not None:
                 command = proposal.decoded
             else:
@@ -101,6 +108,7 @@ class EntryApplier:
         """Switches to the machine that was restored from the leader's snapshot."""
         self.machine = machine
         self.applied_term = mark.term
+        # This fails all proposals that were sent, because the snapshot does not show which were applied.
         self._proposals.on_snapshot_installed()
         self._store.replace(machine)
 
