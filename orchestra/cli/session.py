@@ -43,7 +43,7 @@ _NO_SERVER_ADVICE = (
 
 
 class Session:
-    """The options, the client and the output of one run of a verb.
+    """The options, the client and the output of one run of a command. `verb` is its name, such as "apply".
 
     The client is created on first use: `explain` and `--dry-run=client` need no master.
     """
@@ -66,6 +66,7 @@ class Session:
         self.trailing_arguments = parsed.trailing_arguments
         # The long names of the flags that appear on the command line.
         self.given_flags = parsed.given_flags
+        # The server and the namespace that the command uses.
         self.settings = settings
         self.out = out or sys.stdout
         self.err = err or sys.stderr
@@ -205,7 +206,7 @@ class Session:
         self.err.flush()
 
     def hint(self, text: str) -> None:
-        """Prints a hint on standard error, unless --quiet is given."""
+        """Prints advice for the user on standard error, unless --quiet is given."""
         if not getattr(self.options, "quiet", False) and text not in self._hinted:
             self.warn(text)
             if self.blocking_reader is not None:

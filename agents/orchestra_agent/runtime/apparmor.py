@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 
 from orchestra.base.system.rootless import find_program
-from orchestra_agent.runtime.contract import DEFAULT_APPARMOR, NO_APPARMOR
+from orchestra_agent.runtime.contract import APPARMOR_DISABLED_MESSAGE, DEFAULT_APPARMOR_PROFILE
 from orchestra_agent.runtime.spawner.linux import syscalls
 
 _ENABLED = Path("/sys/module/apparmor/parameters/enabled")
@@ -51,14 +51,14 @@ def default_profile(agent: str, *, has_abi: bool) -> str:
     )  # fmt: skip
     rules = (
         "capability", "file", "network", "umount", "deny mount",
-        f"ptrace peer={DEFAULT_APPARMOR}", "ptrace (readby, tracedby)",
-        f"signal peer={DEFAULT_APPARMOR}",
+        f"ptrace peer={DEFAULT_APPARMOR_PROFILE}", "ptrace (readby, tracedby)",
+        f"signal peer={DEFAULT_APPARMOR_PROFILE}",
         *(f'signal (receive) peer="{sender}"' for sender in sorted({"unconfined", agent})),
         *(f"deny {path} wkl" for path in read_only),
         *(f"deny {path} rwklx" for path in hidden),
     )  # fmt: skip
     body = "".join(f"  {rule},\n" for rule in rules)
-    head = f"profile {DEFAULT_APPARMOR} flags=(attach_disconnected, mediate_deleted)"
+    head = f"profile {DEFAULT_APPARMOR_PROFILE} flags=(attach_disconnected, mediate_deleted)"
     abi = "abi <abi/3.0>,\n" if has_abi else ""
     return f"{abi}{head} {{\n{body}}}\n"
 
@@ -67,10 +67,11 @@ def load_default() -> str:
     """Loads the profile into the kernel. Returns "" on success, or else why this node cannot use AppArmor."""
     try:
         if not _POLICY.exists() or not _ENABLED.read_text().startswith("Y"):
-            return NO_APPARMOR
+            return APPARMOR_DISABLED_MESSAGE
         agent_profile = _OWN_PROFILE.read_text().strip().partition(" (")[0]
     except OSError:
-        return NO_APPARMOR
+        return APPARMOR_DISABLED_MESSAGE
+    # Root in a user namespace is not enough.
     if not syscalls.is_host_root():
         return "this node's agent runs as an ordinary user"
     if not (parser := find_program("apparmor_parser")):

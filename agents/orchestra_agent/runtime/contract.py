@@ -20,8 +20,8 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 
 # The name of the AppArmor profile that RuntimeDefault stands for.
-DEFAULT_APPARMOR = "orchestra-default"
-NO_APPARMOR = "AppArmor is not enabled on the host"
+DEFAULT_APPARMOR_PROFILE = "orchestra-default"
+APPARMOR_DISABLED_MESSAGE = "AppArmor is not enabled on the host"
 
 
 class RuntimeFailure(OrchestraError):
@@ -292,7 +292,7 @@ class ControlGroups:
 class UnsupportedFeatures:
     """Why the node does not support each of these security features; "" for a feature that it supports."""
 
-    apparmor: str = NO_APPARMOR
+    apparmor: str = APPARMOR_DISABLED_MESSAGE
     user_namespaces: str = "this node's agent has no namespaces"
 
 

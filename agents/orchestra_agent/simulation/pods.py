@@ -3,6 +3,9 @@
 Simulated nodes share the processor with the masters under test, so a pod has to cost little. The agent's real
 pod state machine therefore runs only once for each distinct pod spec. Its result is a prototype, and every
 pod gets a copy with its own name, addresses and timestamps.
+
+That state machine takes inputs from the module `events`, which are not Kubernetes Events, and returns
+`instructions` for the agent. A PodReport is the message in which an agent sends a pod's status to a master.
 """
 
 import os
@@ -67,6 +70,7 @@ class SimulatedPods:
         status.startTime.seconds = pod.status.startTime.seconds or seconds
         for condition in status.conditions:
             condition.lastTransitionTime.seconds = seconds
+        # The pod keeps the conditions that the agent does not write, such as those of readiness gates.
         status.conditions.extend(each for each in pod.status.conditions if each.type not in AGENT_CONDITIONS)
         for container in (*status.initContainerStatuses, *status.containerStatuses):
             _fill_container_status(container, uid, address, seconds)
@@ -134,6 +138,7 @@ def _fill_container_status(container: core.ContainerStatus, uid: str, address: s
     elif state.HasField("terminated"):
         state.terminated.startedAt.seconds = state.terminated.finishedAt.seconds = seconds
         state.terminated.containerID = container.containerID
+    # Orchestra adds `ports` to Kubernetes' ContainerStatus. It lists where the container listens.
     for port in container.ports:
         port.hostIP = address
 
@@ -162,6 +167,7 @@ def _build_prototype(spec: bytes, generation: int) -> _Prototype:
     now = events.Moment(now_ns, now_ns)
     correlator = EventCorrelator("", SystemClock())
     recorded = []
+    # A plan is the form of a spec that the state machine works with. BackoffPlan has the crash-loop delays.
     machine = PodMachine(plan_of(pod, BackoffPlan()))
     machine.begin(now)
     pending: list[instructions.Instruction] = machine.step(events.SandboxOpened(), now)
@@ -170,6 +176,7 @@ def _build_prototype(spec: bytes, generation: int) -> _Prototype:
             case instructions.StartContainer() as start:
                 pending += machine.step(events.Started(start.container, start.run, now_ns), now)
                 state = machine.state.container(start.container)
+                # An init container that is not a sidecar has to exit before the next container starts.
                 if state is not None and state.plan.is_regular_init:
                     exited = events.Exited(start.container, start.run, code=0, signal=0, at_ns=now_ns)
                     pending += machine.step(exited, now)
@@ -192,5 +199,6 @@ def _build_prototype(spec: bytes, generation: int) -> _Prototype:
                 recorded.append(correlator.event(pod, event))
             case _:
                 pass
+    # These are the inputs of the status that the state machine does not have. `start` fills in the addresses.
     facts = StatusFacts(address="", ports=listening_ports(pod, address=""))
     return _Prototype(status_of(machine.state, pod, facts, pod.status, now_ns), recorded)

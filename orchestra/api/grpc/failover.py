@@ -1,8 +1,11 @@
 """Makes gRPC clients fail over to another master while this master is cut off from the masters' Raft group.
 
-A master that has no leader, or lags far behind it, would let calls wait until they time out. So it refuses
-them at once, and ends open watches. That applies only to clients that send the metadata HAS_OTHER_MASTERS: a
-client that knows only this master is better off waiting. `master/run.py` installs the guard on the API port.
+A master that has no Raft leader, or lags far behind it, would let calls wait until they time out. So it
+refuses them at once, and ends open watches. That applies only to clients that send the metadata
+HAS_OTHER_MASTERS: a client that knows only this master is better off waiting.
+
+An AccessGuard authenticates and authorizes the callers of a gRPC server. `master/run.py` wraps the API port's
+guard in a FailoverGuard.
 """
 
 import asyncio
@@ -70,6 +73,7 @@ class FailoverGuard:
         async def handle(request: Any, context: Context) -> Any:
             if HAS_OTHER_MASTERS not in context.invocation_metadata():
                 return await method.handler(request, context)
+            # This keeps the call's task in the set until the block ends.
             with TrackedCall(self._watches):
                 return await method.handler(request, context)
 

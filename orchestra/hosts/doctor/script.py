@@ -1,8 +1,10 @@
 """The POSIX sh script that prints a machine's facts, as lines of `KEY VALUE`. A key may repeat.
 
-`orchestra doctor` runs it locally, and `orchestra fleet` runs it on each host over SSH. `facts.py` parses the
-output, and explains each fact. The script needs neither Python nor root, changes nothing, and omits the facts
-that it cannot read.
+`orchestra doctor`, which checks whether a machine can run Orchestra, runs it locally. `orchestra fleet`, the
+installer for remote hosts, runs it on each host over SSH. `facts.py` parses the output, and explains each
+fact. The script needs neither Python nor root, changes nothing, and omits the facts that it cannot read.
+
+The fact `elf` is the start of the ELF header of /bin/sh, which shows the architecture of the user space.
 
 Its first argument is the value of SSH_CONNECTION, which sudo does not pass on. The others are the folders
 whose file systems are to be measured.

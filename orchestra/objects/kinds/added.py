@@ -11,6 +11,8 @@ class KindDefinition:
 
     A subclass in `orchestra.objects.custom.definition` sets these attributes, and adds the validation rules.
     When the CustomResourceDefinition changes, a new instance replaces this one in the registry.
+
+    An AddedKind has only the names of a custom kind, and a Resource describes the kind in one API version.
     """
 
     # The kind's names. They stay the same across revisions of the definition.

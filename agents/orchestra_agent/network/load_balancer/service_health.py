@@ -42,10 +42,12 @@ class HealthChecks:
         self._is_healthy = is_healthy
         # The health check port of each Service that has one.
         self.ports: dict[ServiceKey, int] = {}
-        # The inverse of `ports` as of the last `sync`, and whether `ports` has changed since.
+        # The inverse of `ports` as of the last `sync`, and whether `ports` has changed since. A ProxyPort is
+        # a port number with a protocol, which is TCP by default.
         self._keys: dict[ProxyPort, ServiceKey] = {}
         self._changed = False
         self._responder = HealthResponder()
+        # The listening sockets. The node's address is "" until `sync` passes it to their method `move`.
         self._listeners = NodePortListeners("", self._accept, self._report, random.Random())
 
     def set(self, key: ServiceKey, service: core.Service | None) -> None:
@@ -80,8 +82,8 @@ class HealthChecks:
         """Returns the response for a Service. It is the same for every path."""
         exists = self._catalog.service(key) is not None
         slices = self._catalog.slices(key) if exists else ()
-        # This node's share of the clients: the number of its ready endpoints, or 1 while the Service is
-        # scaled to zero.
+        # This node's share of the clients: the number of its ready endpoints. It is 1 while the Service is
+        # scaled to zero, because any node can then hold a connection until a pod has started.
         share = weight(slices, self._node)
         is_healthy = self._is_healthy()
         body = {

@@ -20,7 +20,7 @@ from orchestra.objects.pods.isolation import NAMESPACES
 from orchestra.objects.pods.static_pods import is_static
 from orchestra.pb import core
 from orchestra_agent.pod_model.spec.security import SecurityFailure
-from orchestra_agent.runtime.contract import DEFAULT_APPARMOR, ContainerSpec, UnsupportedFeatures
+from orchestra_agent.runtime.contract import DEFAULT_APPARMOR_PROFILE, ContainerSpec, UnsupportedFeatures
 
 _NO_MOUNTS = "it is ignored: this node has no namespaces"
 # The volume types whose files are shared with other containers or with the node, so that `readOnly` matters.
@@ -66,7 +66,7 @@ def _apparmor_profile(pod: core.Pod, container: core.Container, *, is_image: boo
         return profile.localhostProfile
     if profile.type == "Unconfined" or container.securityContext.privileged:
         return ""
-    return DEFAULT_APPARMOR if profile.type or is_image else ""
+    return DEFAULT_APPARMOR_PROFILE if profile.type or is_image else ""
 
 
 def ignored_fields(

@@ -64,6 +64,7 @@ def _security_contexts(
 def _validate_windows_options(
     errors: FieldErrors, options: core.WindowsSecurityContextOptions, path: str
 ) -> None:
+    # Each call runs the function on the named field if it is set. The function returns the problem, or None.
     errors.check_if_set(path, options, "gmsaCredentialSpecName", names.dns_subdomain)
     errors.check_if_set(path, options, "gmsaCredentialSpec", _credentials_problem)
     errors.check_if_set(path, options, "runAsUserName", _user_problem)

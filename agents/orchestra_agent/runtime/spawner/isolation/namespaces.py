@@ -1,7 +1,8 @@
 """Creates the UTS, IPC and network namespaces of pods, and the namespaces of the spawner itself.
 
 The spawner is the parent of every container. It keeps a pod's namespaces alive by open file descriptors,
-which are passed around as pairs of (descriptor, CLONE_NEW* flag).
+which are passed around as pairs of (descriptor, CLONE_NEW* flag). An OpenRequest is the agent's request to
+create a pod's sandbox.
 """
 
 from __future__ import annotations
@@ -15,12 +16,13 @@ from orchestra_agent.runtime.spawner.linux.descriptors import close_all
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    # Not at run time: a spawner imports this module before it executes itself again (see `own_program`).
+    # These are not imported at run time, because a starting spawner imports this module and then executes
+    # itself again, from a read-only mount of its interpreter (see `own_program.py`).
     from orchestra_agent.runtime.spawner.isolation.user_namespaces import UserNamespace
     from orchestra_agent.runtime.spawner.protocol import OpenRequest
 
 # This environment variable holds the pid of a spawner that has its own mount namespace already. It survives
-# the exec in `own_program`.
+# that exec.
 _OWN_MOUNTS_VARIABLE = "ORCHESTRA_SPAWNER_WITH_OWN_MOUNTS"
 # (name in /proc/PID/ns, CLONE_NEW* flag) of each kind of namespace that a pod's containers share.
 _ALL_KINDS = [("uts", syscalls.CLONE_NEWUTS), ("ipc", syscalls.CLONE_NEWIPC), ("net", syscalls.CLONE_NEWNET)]
@@ -33,6 +35,7 @@ def enter_own() -> None:
     return to namespaces of that user namespace, so the spawner gets a PID namespace too. This process then
     exits, and its child continues as the spawner. Raises: OSError.
     """
+    # `is_host_root` is false for a process that is root only in a user namespace.
     if os.geteuid() == 0 and (syscalls.is_host_root() or _can_return()):
         if os.environ.get(_OWN_MOUNTS_VARIABLE) != str(os.getpid()):
             syscalls.unshare(syscalls.CLONE_NEWNS)
@@ -192,6 +195,7 @@ def _make_by_fork(
         try:
             os.close(done_w)
             if users is not None:
+                # This enters the pod's user namespace, as the root user there.
                 users.become_root()
             _enter_new(kinds, request)
             os.write(ready_w, b"+")

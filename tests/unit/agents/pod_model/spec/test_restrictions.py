@@ -13,7 +13,7 @@ from orchestra_agent.pod_model.spec.admission import unsupported_pod_failure
 from orchestra_agent.pod_model.spec.restrictions import ignored_fields, ignored_ids, with_apparmor_profile
 from orchestra_agent.pod_model.spec.security import SecurityFailure, security_of
 from orchestra_agent.runtime.contract import (
-    DEFAULT_APPARMOR,
+    DEFAULT_APPARMOR_PROFILE,
     ContainerSpec,
     Root,
     Security,
@@ -177,8 +177,8 @@ def test_a_pod_for_windows_is_refused() -> None:
 @pytest.mark.parametrize(
     ("made", "of_image", "of_node"),
     [
-        (pod(), DEFAULT_APPARMOR, ""),
-        (pod({"appArmorProfile": DEFAULT}), DEFAULT_APPARMOR, DEFAULT_APPARMOR),
+        (pod(), DEFAULT_APPARMOR_PROFILE, ""),
+        (pod({"appArmorProfile": DEFAULT}), DEFAULT_APPARMOR_PROFILE, DEFAULT_APPARMOR_PROFILE),
         (pod(securityContext={"appArmorProfile": MINE}), "mine", "mine"),
         (pod({"appArmorProfile": UNCONFINED}, securityContext={"appArmorProfile": MINE}), "", ""),
         (pod(annotations={APP_ARMOR + "c": "localhost/old"}, securityContext={"appArmorProfile": MINE}), "old", "old"),
