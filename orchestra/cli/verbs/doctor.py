@@ -3,7 +3,7 @@
 This module runs the checks, applies the fixes for --fix, and prints the report. The machine's checks are in
 `hosts/doctor`, and `ClusterChecks` runs those of the cluster. Each check returns "findings": a problem with
 its remedy, and sometimes a script that fixes it. A machine's "purpose" is the roles that it is checked for,
-"master" (control plane) and "agent" (node), with their flags.
+"master" (control plane) and "agent" (node), with the command-line flags of those two daemons.
 """
 
 import os
@@ -48,14 +48,18 @@ class _DoctorReport:
 
 
 def _machine_findings(purpose: MachinePurpose, cluster: ClusterChecks) -> list[Finding]:
+    # The facts are what a shell script reports about this machine, such as its disks and its clock.
     facts = local_facts(purpose)
     found = host_findings(facts, purpose)
+    # What an agent would lack if the current user ran it without root.
     found += rootless_findings(purpose)
-    # These routes are the HTTP routes of Ingresses and Gateways.
+    # Whether the agent here can serve HTTP routes. `has_routes` is true if the cluster has an Ingress for
+    # Orchestra's own ingress controller.
     found += route_findings(facts, purpose, has_routes=cluster.has_routes)
     # `clock` is the offset of a master's clock from this machine's.
     if cluster.clock is not None:
-        found += clock_skew_findings(facts, cluster.clock, "the master's", MASTER in purpose.roles)
+        is_master = MASTER in purpose.roles
+        found += clock_skew_findings(facts, cluster.clock, "the master's", is_master)
     return found
 
 
@@ -144,6 +148,7 @@ async def _doctor(session: Session) -> int:
     if options.output:
         session.write(FORMATTERS[options.output](_report_as_data(report)))
     else:
+        # `exists` is false if the user has configured no server, and no master answers on this machine.
         session.print_line(_report_as_text(session, report, cluster.exists))
     return 0 if report.is_ok and all_fixed else 1
 
@@ -151,6 +156,7 @@ async def _doctor(session: Session) -> int:
 def _examine_machine(session: Session, cluster: ClusterChecks) -> tuple[_DoctorReport, bool]:
     """Examines this machine, and repairs it with --fix. Returns the report, and whether all fixes ran."""
     options = session.options
+    # The roles that run or are configured on this machine, and the problems of their configuration.
     purpose, setup_findings = local_purpose()
     # If no role is installed here, a client with a configured server is checked for no role. Any other
     # machine is checked for both, since it may be about to join a cluster.

@@ -42,6 +42,7 @@ class SavedState(TypedDict):
     awaits_route: bool
     # When `up` began, on the monotonic clock. Each line of progress shows the time since then.
     began: float
+    # How much detail `up` logs.
     verbosity: int
 
 
@@ -50,11 +51,13 @@ async def hibernate_when_idle(
 ) -> None:
     """Replaces this program with the waiter as soon as there is no work. It never returns.
 
-    `stop` is set when the user stops the cluster. `began` and `verbosity` are only saved.
+    `haproxy` downloads HAProxy if the machine has none. `stop` is set when the user stops the cluster.
+    `began` and `verbosity` are only saved.
     """
 
     def is_idle() -> bool:
         has_route = haproxy.awaits_route and any(file.exists() for file in _route_files(cluster))
+        # Steady: all processes run, and none was restarted recently. Busy: it looks for or downloads HAProxy.
         return cluster.is_steady and not haproxy.is_busy and not has_route and not stop.is_set()
 
     while True:
@@ -84,6 +87,7 @@ async def hibernate_when_idle(
 
 def _route_files(cluster: ResumableCluster) -> list[Path]:
     """Returns the files in which the agents store their routes. Each exists only while there are routes."""
+    # Each agent's data directory is named after it, and "kept" is its folder for state from the masters.
     return [cluster.data_dir / name / "kept" / "proxy" for name in cluster.agents]
 
 
@@ -97,6 +101,7 @@ def _exec_waiter(cluster: ResumableCluster, state: SavedState, wake_files: Seque
     with tempfile.TemporaryFile("w+") as file:
         json.dump(state, file)
         file.seek(0)
+        # The cluster's descriptors are those of its lock files and of the pipes to its processes.
         descriptors = [file.fileno(), *cluster.descriptors()]
         # The members are the cluster's processes.
         pids = ",".join(str(member.pid) for member in cluster.members())

@@ -3,8 +3,9 @@
 The model is client-go's SharedIndexInformer, but handlers are called synchronously, right after the cache has
 changed. Controllers, the scheduler and other readers get their informers from `factory.Informers`.
 
-A "revision" is the store's global change counter, which objects show as their resourceVersion. The "parts" of
-an object are its metadata, spec and status, as a bit mask from `orchestra.store.change_detection`.
+The store is the cluster's database of API objects, like etcd. A "revision" is its global change counter,
+which objects show as their resourceVersion. The "parts" of an object are its metadata, spec and status, as a
+bit mask from `orchestra.store.change_detection`.
 """
 
 import asyncio
@@ -89,6 +90,7 @@ class Informer(ObjectCache[ObjectT_co]):
 
     on_unreadable: called if a stored value cannot be decoded. The object's last good state stays cached.
     trim: reduces an object to the fields that the cache should keep. Without it, whole objects are kept.
+    decoded_max: the most untrimmed objects that stay decoded. The others are kept as bytes to save memory.
     """
 
     def __init__(
@@ -100,7 +102,8 @@ class Informer(ObjectCache[ObjectT_co]):
         decoded_max: int = DECODED_MAX,
     ) -> None:
         def decode(stored: bytes, revision: int) -> ObjectT_co:
-            # The managed fields stay in their compact ("packed") stored form.
+            # `with_revision` writes the resourceVersion into the bytes, and needs no store key for that. The
+            # managed fields stay in their compact ("packed") stored form.
             return kind.message.FromString(with_revision(kind, b"", stored, revision, packed=True))
 
         fields = kind.message.DESCRIPTOR.fields_by_name
@@ -136,8 +139,10 @@ class Informer(ObjectCache[ObjectT_co]):
         # The futures of the calls to `wait_revision`, each with the revision that it waits for.
         self._waiters: dict[asyncio.Future[None], int] = {}
         self._watch: ObjectWatch[ObjectT_co] | None = None
-        # None unless coalescing is on.
+        # Holds back a burst of watch events, and keeps only each object's newest, until a limit is reached or
+        # `flush` is called. None unless `set_coalescing` has turned this on.
         self._coalescer: Coalescer | None = None
+        # `of_metadata` lets the cache skip the index function for updates that leave the metadata unchanged.
         self.add_index(BY_OWNER, owner_uids, of_metadata=True)
         self.add_index(BY_CONTROLLER, controller_uids, of_metadata=True)
         self._part_names = [name for name in ("metadata", "spec", "status") if name in fields]
@@ -200,9 +205,10 @@ class Informer(ObjectCache[ObjectT_co]):
         return self.subscribe(handler, replays=False)
 
     def set_coalescing(self, *, is_on: bool) -> None:
-        """Turns on or off the merging of bursts of changes, which saves CPU on a master that is not leader.
+        """Turns on or off the merging of bursts of changes.
 
-        While it is on, the cache may lag by seconds, and skips intermediate states of objects.
+        It saves CPU on a master that is not the leader (the master that runs the controllers). While it is
+        on, the cache may lag by seconds, and skips intermediate states of objects.
         """
         if self._coalescer is not None:
             self._coalescer.flush()
@@ -212,6 +218,7 @@ class Informer(ObjectCache[ObjectT_co]):
         """Whether the cache is known to have every change of its kind up to a revision, without waiting."""
         if self._watch is None or self._is_applying or self._is_reading_ahead:
             return self._revision >= revision
+        # The watch has delivered all its events up to `read_revision`, which writes of other kinds raise too.
         return self._revision >= revision or self._watch.read_revision >= revision
 
     async def wait_revision(self, revision: int, timeout_seconds: float = WAIT_REVISION_SECONDS) -> None:
@@ -229,6 +236,7 @@ class Informer(ObjectCache[ObjectT_co]):
         if self._coalescer is not None:
             self._coalescer.flush()
         if self._watch is not None:
+            # The watch then reports its revision soon, with an empty batch if this kind has no changes.
             self._watch.request_progress()
         try:
             async with asyncio.timeout(timeout_seconds):
@@ -252,8 +260,8 @@ class Informer(ObjectCache[ObjectT_co]):
     async def run(self) -> None:
         """Lists, then watches, until cancelled; lists again when missed changes have been compacted.
 
-        While the store is unavailable, it retries with back-off. It raises other errors, so that its
-        supervisor restarts it. The cache keeps its contents across such a restart.
+        While the store is unavailable, it retries with back-off. It raises other errors, and the task that
+        runs it then calls it again. The cache keeps its contents across such a restart.
         """
         if self.before_list is not None:
             await self.before_list()
@@ -321,7 +329,8 @@ class Informer(ObjectCache[ObjectT_co]):
                 # Yields to the event loop once the caches have used up their time in this iteration.
                 await yield_if_due(for_cache=True)
                 if (obj := self._decode_event(event)) is None:
-                    # An unreadable object still exists, so its last good state stays cached.
+                    # An unreadable object still exists, so its last good state stays cached. `name_only`
+                    # builds an empty object with the namespace and name from the key in the store.
                     unlisted.pop(self._key(name_only(self.kind, event.key)), None)
                 elif was_empty:
                     self._apply_change(self._key(obj), obj, event)
@@ -330,7 +339,7 @@ class Informer(ObjectCache[ObjectT_co]):
                     unlisted.pop(key, None)
                     if self.revision_of(key) != event.revision:
                         changed.append(event)
-            if batch.initial_end:
+            if batch.initial_end:  # The last batch of the list.
                 for key in unlisted:
                     await yield_if_due(for_cache=True)
                     self._apply_change(key, None, None)
@@ -362,7 +371,8 @@ class Informer(ObjectCache[ObjectT_co]):
         try:
             if self._trim is None:
                 return event.obj
-            # For a large CustomResourceDefinition, this drops the schemas before they are decoded.
+            # `event.value` is the object's stored bytes. For a large CustomResourceDefinition, this drops the
+            # schemas before they are decoded.
             value = cut_for_outline(self.kind, event.value)
             if value is not event.value:
                 event = event.with_object(event.type, value)

@@ -1,5 +1,8 @@
 """Sets of IP addresses as bitmaps, for the election of the nodes that announce LoadBalancer addresses.
 
+As in MetalLB's layer 2 mode, the nodes elect one of them to answer ARP and NDP for each address, and for that
+they send each other sets of addresses. A "packed" address is its 4 or 16 bytes, as in `ipaddress`.
+
 A *block* is the 256 addresses that differ only in their last byte. LoadBalancer addresses are allocated
 consecutively from a pool, so few blocks hold them all, and a block is as cheap to send and to compare as one
 address.

@@ -55,6 +55,7 @@ class ContentInputs:
     """The objects that files are made from."""
 
     pod: core.Pod
+    # What the downward API needs besides the pod, such as IP addresses and the node's allocatable resources.
     node: NodeFacts
     # Returns one of the ConfigMaps or Secrets in the pod's namespace by kind and name; None if it is missing.
     configs: ConfigLookup
@@ -76,8 +77,8 @@ def is_secret(source: core.VolumeSource) -> bool:
 def contents_of(source: core.VolumeSource, inputs: ContentInputs) -> Files:
     """Returns the files of a configMap, secret, downwardAPI or projected volume.
 
-    Raises: VolumeFailure if a required object or key is missing; NotKnownYet if the master has not sent it
-    yet.
+    Raises: VolumeFailure if a required object or key is missing; NotKnownYet, from `inputs.configs`, if an
+    object may exist but the master has not sent it to this node yet.
     """
     if source.HasField("configMap"):
         projection = source.configMap
@@ -144,7 +145,8 @@ def _projected(part: core.VolumeProjection, default: VolumeFile, inputs: Content
 def _bundle(
     projection: core.ClusterTrustBundleProjection, default: VolumeFile, inputs: ContentInputs
 ) -> VolumeFile:
-    # The master sends the selected ClusterTrustBundles as a synthetic ConfigMap, with their PEM or an error.
+    # The master sends the selected ClusterTrustBundles as a synthetic ConfigMap. It has their PEM under the
+    # key CERTIFICATES, an error message under the key PROBLEM, or no key if no bundle matches.
     name = trust_bundles.bundle_config_map_name(projection)
     found = inputs.configs(CONFIG_MAP, name)
     data = dict(found.data) if isinstance(found, core.ConfigMap) else {}
@@ -234,10 +236,12 @@ def _downward_api_files(
 
 
 def _downward_value(item: core.DownwardAPIVolumeFile, inputs: ContentInputs) -> str:
+    """Resolves an item with the functions for environment variables. Raises: EnvironmentFailure."""
     pod = inputs.pod
     if item.HasField("resourceFieldRef"):
         if not item.resourceFieldRef.containerName:
             raise EnvironmentFailure(f"{item.path}: resourceFieldRef needs a containerName")
+        # The container argument is a fallback for references without a containerName, so it is unused here.
         return resource_value(pod, pod.spec.containers[0], item.resourceFieldRef, inputs.node)
     if item.fieldRef.fieldPath == "metadata.labels":
         return _lines(pod.metadata.labels)

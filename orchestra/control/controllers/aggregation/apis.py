@@ -3,7 +3,10 @@
 An aggregated server is an extension API server that an APIService registers. Its objects are not in the
 masters' store, so no informer has them. The garbage collector uses this cache to find owners and dependents
 among them, the namespace controller deletes them with their namespace, and autoscalers look up the kinds of
-their targets. `availability` refreshes the list of kinds with each check of a server.
+their targets. The module `availability` checks the servers, and refreshes their kinds with each check.
+
+A `RemoteKind` is one version of a kind at such a server, and its `discovery_entry` is its APIResource in the
+server's discovery document. A `RemoteObject` has only an object's kind and metadata.
 """
 
 import asyncio
@@ -53,6 +56,7 @@ class AggregatedApis:
     """The kinds and the cached objects of all aggregated servers. `run` keeps the cache current."""
 
     def __init__(self, context: ControllerContext) -> None:
+        # `remote` is the master's HTTP client for webhooks and aggregated servers.
         self.client = AggregatedApiClient(context.objects.remote)
         self.api_services = context.informers.of(API_SERVICE)
         # The garbage collector sets these three callbacks. This one is called when a cached object is added,
@@ -80,6 +84,7 @@ class AggregatedApis:
     def _api_service_changed(
         self, old: apiregistration.APIService | None, new: apiregistration.APIService | None
     ) -> None:
+        # `latest` returns `new`, or `old` after a deletion.
         spec = latest(old, new).spec
         if new is not None and is_aggregated(new):
             self._group_versions.add(f"{spec.group}/{spec.version}")
@@ -99,6 +104,7 @@ class AggregatedApis:
         if not is_available(api):
             raise Unavailable(why_unavailable(api))
         discovered = self._kinds.get(api.metadata.name)
+        # The remembered kinds are outdated if the APIService now names another Service or other TLS settings.
         if discovered is not None and all(each.server == aggregated_server(api) for each in discovered):
             return discovered
         return await self.discover(api)
@@ -182,9 +188,11 @@ class AggregatedApis:
         if all(obj.metadata.HasField("deletionTimestamp") for obj in found):
             return found
         if kind.discovery_entry.supports("deletecollection"):
+            # The empty name stands for the whole collection.
             await self.client.delete(kind, namespace, "", meta.DeleteOptions(propagationPolicy="Background"))
         else:
             for obj in found:
+                # The options require the object's uid. It is no error if the object is gone or was replaced.
                 await unless_gone(self.client.delete(kind, namespace, obj.metadata.name, delete_options(obj)))
         remaining, _ = await self.client.list(kind, namespace)
         return remaining
@@ -225,7 +233,8 @@ class AggregatedApis:
         try:
             while True:
                 try:
-                    # These calls must not start, or keep running, a server that can be scaled to zero.
+                    # A server may be scaled to zero while it is idle. Calls that are marked as routine
+                    # neither scale it up nor count as its use.
                     with routine_calls():
                         resource_version = await self._relist(kind, cache)
                         while True:
@@ -262,6 +271,7 @@ class AggregatedApis:
                 resource_version = obj.metadata.resourceVersion or resource_version
                 if type_ != "BOOKMARK":
                     self._apply_change(kind, key_of(obj), None if type_ == "DELETED" else obj)
+                # OBJECTS_MAX limits the memory that one kind's cache can take.
                 if len(cache) > OBJECTS_MAX:
                     raise Unavailable(f"the server of {kind} has more than {OBJECTS_MAX} objects")
         return resource_version
