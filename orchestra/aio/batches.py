@@ -16,8 +16,9 @@ T = TypeVar("T")
 # Without a pause between batches, the steps of many batches would pile up in one iteration.
 BATCH_SIZE: Final = 16
 _PAUSE_SECONDS: Final = 0.012
-# The pause for actions that cause work on another master, or whose work adds to that of other batches. An
-# overloaded event loop automatically delays its own next batch, but cannot slow down the batches of others.
+# The pause for closing streams whose agents then all connect to another master. If this process is
+# overloaded, its timers run late, which delays the next batch. An overload of the other master has no such
+# effect, so the pause itself has to be long enough.
 LONG_PAUSE_SECONDS: Final = 0.05
 
 

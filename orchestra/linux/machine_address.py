@@ -1,9 +1,9 @@
 """Adds a virtual IP to one of this machine's interfaces, and announces to the neighbours that it is here.
 
-The virtual IP (flag `--virtual-ip`) is one address for all masters, the control-plane servers. They elect
-its holder in `orchestra/master/virtual_ip.py`, which calls this module. Unlike the address of a LoadBalancer
-Service, it is a real address of the machine, so the kernel answers ARP and NDP for it. The address has a
-short lifetime, so the kernel removes it if the master is killed or frozen and stops renewing it.
+The virtual IP (flag `--virtual-ip`) is one address for all masters, the control-plane servers. They elect the
+one whose machine gets it in `orchestra/master/virtual_ip.py`, which calls this module. Unlike the address of
+a LoadBalancer Service, it is a real address of the machine, so the kernel answers ARP and NDP for it. The
+address has a short lifetime, so the kernel removes it if the master is killed or frozen and stops renewing.
 """
 
 import asyncio
@@ -51,6 +51,7 @@ class LocalVirtualIp:
             raise OrchestraError("--virtual-ip needs root, or the capabilities CAP_NET_ADMIN and CAP_NET_RAW")
         self.remove()
         with Rtnetlink() as kernel:
+            # This is `ip route get`, and `hop.kind` is the route's type, such as unicast, local or broadcast.
             hop = kernel.next_hop(self.ip)
         if hop is not None and hop.kind != rtnetlink.UNICAST:
             raise OrchestraError(
@@ -64,6 +65,7 @@ class LocalVirtualIp:
         """
         with Rtnetlink() as kernel:
             hop = kernel.next_hop(self.ip)
+            # `is_direct` means that the route has no gateway.
             if hop is None or hop.kind != rtnetlink.UNICAST or not hop.is_direct:
                 return None
             link = kernel.link(hop.link)
@@ -74,6 +76,8 @@ class LocalVirtualIp:
         frame = arp_ndp.probe_frame(self.ip.packed, link.mac)
         offset, signature = _REPLY_SIGNATURES[frame.ether_type]
         with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, 0) as prober:
+            # Classic BPF: (opcode, instructions to skip if true, instructions to skip if false, operand).
+            # LOAD_HALF loads 16 bits, and RETURN accepts that many bytes of the frame.
             only_replies = [
                 (LOAD_HALF, 0, 0, offset),
                 (JUMP_IF_EQUAL, 0, 1, signature),

@@ -1,3 +1,3 @@
-"""scheduling.k8s.io/v1 messages."""
+"""The protobuf messages of the Kubernetes API scheduling.k8s.io/v1, such as PriorityClass."""
 
 from orchestra.pb.scheduling_v1_pb2 import *

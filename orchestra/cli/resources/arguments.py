@@ -1,8 +1,11 @@
 """Parses the arguments that name resources, as kubectl does: `pods`, `pod/web`, `deploy web api`, `all`.
 
 Built-in kinds are known locally. The server is asked for its custom resources only if an argument needs them,
-which saves a request for most commands. A parameter `custom` has those custom kinds. A "view" is another API
-version of a stored kind, such as `hpa.v1.autoscaling`.
+which saves a request for most commands. A parameter `custom` has those custom kinds. A server that does not
+support custom resources answers with NotSupported.
+
+The server stores each kind in one API version. A "view" is a `Resource` that serves the same objects in
+another version, such as `hpa.v1.autoscaling`. Its attribute `stored` is the kind in the stored version.
 """
 
 from collections.abc import Callable, Sequence
@@ -48,6 +51,7 @@ def parse_kind(word: str, custom: Sequence[Kind] = ()) -> Kind:
     if kind is None and custom:
         from orchestra.objects.kinds.served import served_named
 
+        # Looks the word up among the names of the custom kinds, with or without version and API group.
         kind = served_named(custom, word)
     if kind is None:
         raise UnknownType(word, _suggest_kind(word.lower(), custom))
@@ -70,6 +74,7 @@ def _suggest_kind(word: str, custom: Sequence[Kind]) -> str:
         for kind in custom
         if difflib.get_close_matches(name, (kind.plural, kind.singular), n=1, cutoff=0.7)
     ]
+    # `kind.resource` is PLURAL.GROUP, such as `widgets.example.com`.
     known = [name for kind in alike for name in (kind.resource, f"{kind.plural}.{kind.version}.{kind.group}")]
     return next(iter(difflib.get_close_matches(word, known, n=1, cutoff=0.5)), "")
 

@@ -22,6 +22,7 @@ async def _exec(session: Session) -> int:
         raise UsageError("pod, type/name must be specified")
     if not session.trailing_arguments:
         raise UsageError("you must specify at least one command for the container")
+    # For TYPE/NAME, this picks one pod of that workload or Service, which is the second result.
     pod, _ = await pod_named(session, session.arguments[0])
     container = container_named(session, pod, options.container)
     if session.blocking_reader is not None:
@@ -47,7 +48,9 @@ async def _exec_on_event_loop(session: Session, pod: core.Pod, container: str, c
     stdin_fd = stdin_descriptor() if options.stdin else -1
     tty = options.tty and (is_terminal(stdin_fd) or not options.stdin)
     if options.tty and not tty:
+        # Prints on standard error, unless the user has given --quiet (the flag QUIET).
         session.hint("Unable to use a TTY - input is not a terminal or the right kind of file")
+    # The exchange is the two-way stream that carries the command's input, output and exit code.
     exchange = session.client.exec(
         pod.metadata.namespace,
         pod.metadata.name,

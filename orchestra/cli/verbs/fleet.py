@@ -2,7 +2,8 @@
 
 A "fleet" is a set of machines ("hosts") on which Orchestra installs, upgrades and removes a cluster over SSH.
 Its "inventory" lists the hosts. Each host has the role "master" (control plane), "agent" (node), or both. A
-"release" is one build of Orchestra. The fleet has the same name as its context in the user's configuration.
+"release" is one build of Orchestra. The user's client configuration has contexts, like a kubeconfig, and a
+fleet has the name of the context for its cluster.
 """
 
 from orchestra.cli.command import Command
@@ -61,6 +62,7 @@ COMMANDS = (
                         "key-file",
                         "The file with the keys that decrypt the backup's Secrets (default: FILE.keys).",
                     ),
+                    # These say how to reach the S3 storage of an s3:// backup.
                     *S3_FLAGS,
                 ),
                 "orchestra fleet up -f fleet.yaml --dry-run",
@@ -144,6 +146,7 @@ COMMANDS = (
                 (*_COMMON_FLAGS, Flag("sudo", "Run the command as root.", type="bool")),
                 "orchestra fleet run --sudo -- apt-get update",
                 fleet_commands.run,
+                # It accepts the arguments after `--`.
                 takes_command=True,
             ),
         ),

@@ -68,7 +68,7 @@ class Installation:
 class ListedMaster(NamedTuple):
     """A master as `orchestra member list` shows it."""
 
-    # "started" if the master runs and the leader reaches it.
+    # "started" if the master runs and the masters' Raft leader reaches it.
     status: str
     # Its role in Raft, such as "leader", "follower" or "learner".
     role: str
@@ -82,12 +82,12 @@ class ListedMaster(NamedTuple):
 
 
 def target_and_port(host: InventoryHost) -> tuple[str, int]:
-    """Returns a host's SSH target and port. Only hosts behind different jump hosts can share them."""
+    """Returns the host name and port for SSH. Only hosts behind different jump hosts can share them."""
     return host.target, host.port
 
 
 def _by_unique_key(hosts: Iterable[InventoryHost]) -> dict[tuple[str, int, int], InventoryHost]:
-    """Returns hosts by their SSH target, their port, and the number of earlier hosts that share both."""
+    """Returns hosts by their SSH host name, their port, and the number of earlier hosts that share both."""
     found = {}
     counts = Counter[tuple[str, int]]()
     for host in hosts:
@@ -114,6 +114,7 @@ def merge_hosts(
             host = replace(
                 host,
                 user=host.user or (users.pop() if len(users) == 1 else ""),
+                # These two fields hold the inventory's settings for each role.
                 master=_shared_settings([each.master for each in known]),
                 agent=_shared_settings([each.agent for each in known]),
             )
@@ -133,9 +134,9 @@ def _shared_settings(settings: Sequence[Settings]) -> Settings:
 def assign_roles(requested: Sequence[Collection[str]], masters: int = 0) -> list[frozenset[str]]:
     """Returns the roles of each host, given the roles that the inventory requests for each.
 
-    Hosts without a role become agents, and the first of them also become masters until there are `masters`.
-    If that is 0 and the inventory names no master, there are three, or one if fewer than three hosts are
-    available. Two would be worse than one: both have to run for a majority.
+    Hosts without a role become agents. As many of them as are needed for a total of `masters` also become
+    masters, in their order. If `masters` is 0 and the inventory names no master, there are three, or one if
+    fewer than three hosts are available. Two would be worse than one: both have to run for a majority.
 
     Raises: OrchestraError.
     """
@@ -159,12 +160,14 @@ def settings_of(role: str, host: InventoryHost, address: str) -> Settings:
     common = {"name": host.name, "data-dir": DATA_DIRS[role]}
     if role == AGENT:
         # Without a fixed address, the agent detects its machine's address, and follows changes of it.
+        # `agent_flags` has the inventory's settings, without the node labels that a node may not set itself.
         return {**common, **({"address": host.address} if host.address else {}), **agent_flags(host)}
     wildcard_address = "::" if ":" in address else "0.0.0.0"
     return {
         **common,
         "listen": host_port(wildcard_address, API_PORT),
         "advertise": host_port(address, API_PORT),
+        # The masters replicate their data to each other on this port.
         "peer-listen": host_port(wildcard_address, PEER_PORT),
         **host.master,
     }

@@ -19,7 +19,7 @@ from orchestra.objects.codec.text import json_of
 from orchestra.objects.copying import copy_of
 from orchestra.objects.ownership.packing import with_expanded_fields
 from orchestra.objects.syntax.json_values import check_depth_and_size
-from orchestra.objects.syntax.tree import VALUES_MAX
+from orchestra.objects.syntax.tree import DOCUMENT_VALUES_MAX
 from orchestra.objects.validation.metadata import validate_annotations, validate_labels
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import meta
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 _GROUP: Final = "apiextensions.k8s.io"
 _VERSIONS: Final = ("v1", "v1beta1")
 # The most JSON objects and lists in a response. Once parsed, an empty one takes about twenty times its bytes.
-_CONTAINERS_MAX: Final = 2 * VALUES_MAX
+_CONTAINERS_MAX: Final = 2 * DOCUMENT_VALUES_MAX
 # The most characters of a webhook's error message that are passed on.
 _MESSAGE_LENGTH_MAX: Final = 2048
 
@@ -87,6 +87,7 @@ class ConversionReview:
         if response_body.count(b"{") + response_body.count(b"[") > _CONTAINERS_MAX:
             raise ConversionError(f"failed: its answer has more than {_CONTAINERS_MAX} objects and lists")
         try:
+            # This is `json.loads`, but in a worker thread it lets other threads run meanwhile.
             review = _as_dict(large_json.loads(response_body.decode(errors="replace")))
         except (ValueError, RecursionError) as error:
             raise ConversionError(f"failed: its answer is not JSON: {error!s:.200}") from None
@@ -114,7 +115,7 @@ class ConversionReview:
             raise BadRequest("it is no JSON object")
         # Check the limits on size and depth without the metadata, because managedFields is as large as the
         # content, and a few levels deeper.
-        check_depth_and_size(document | {"metadata": None}, "it", VALUES_MAX)
+        check_depth_and_size(document | {"metadata": None}, "it", DOCUMENT_VALUES_MAX)
         for label, field, wanted in (
             ("groupVersion", "apiVersion", self._desired_api_version),
             ("kind", "kind", obj.kind),
@@ -130,8 +131,9 @@ class ConversionReview:
         converted = copy_of(obj)
         _copy_labels_and_annotations(converted.metadata, returned_metadata)
         converted.apiVersion = self._desired_api_version
+        # The stored message keeps the content as JSON text in a bytes field.
         converted.content = encoded_content(document)
-        # The new content has not been pruned or defaulted by any schema.
+        # `schemaHash` identifies the schema that has pruned and defaulted the content, and none has yet.
         converted.ClearField("schemaHash")
         return converted
 
@@ -156,6 +158,7 @@ def _copy_labels_and_annotations(metadata: meta.ObjectMeta, returned_metadata: d
         decoded = decode(meta.ObjectMeta, {field: returned_metadata.get(field)})
         errors = FieldErrors()
         validate(errors, getattr(decoded.message, field), f"metadata.{field}")
+        # `problems` are the values that could not be decoded. `violation` puts a prefix before their paths.
         violations = [problem.violation("metadata") for problem in decoded.problems] + errors.violations
         if violations:
             raise BadRequest(f"invalid metadata: {violations[0]}")

@@ -6,7 +6,7 @@ come from a particular definition, such as its schema, are in `orchestra.objects
 
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.syntax.tree import VALUES_MAX
+from orchestra.objects.syntax.tree import DOCUMENT_VALUES_MAX
 
 
 class CustomStrategy(Strategy[ApiObject]):
@@ -19,7 +19,7 @@ class CustomStrategy(Strategy[ApiObject]):
     update_requires_resource_version = True
     metadata_writable_via_status = ()
     # Custom objects may contain more JSON values than most built-in kinds.
-    values_max = VALUES_MAX
+    values_max = DOCUMENT_VALUES_MAX
 
 
 STRATEGY = CustomStrategy()

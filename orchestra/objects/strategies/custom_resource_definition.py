@@ -17,7 +17,7 @@ from orchestra.objects.defaults import set_if_empty
 from orchestra.objects.definition_status import CLEANUP_FINALIZER, DELETION_PENDING, set_condition
 from orchestra.objects.docs.extensions import DEFINITION_DOCS
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.syntax.tree import VALUES_MAX
+from orchestra.objects.syntax.tree import DOCUMENT_VALUES_MAX
 from orchestra.objects.times import format_time, ns_of
 from orchestra.objects.validation.field_checks import check_not_empty, kind_name_problem, with_paths
 from orchestra.objects.validation.violations import INVALID, FieldErrors, format_value
@@ -52,7 +52,7 @@ class CustomResourceDefinitionStrategy(Strategy[Definition]):
     update_requires_resource_version = True
     metadata_writable_via_status = ()
     # Allow more JSON values than in other kinds: schemas are stored as text, so each value costs little.
-    values_max = VALUES_MAX
+    values_max = DOCUMENT_VALUES_MAX
     columns = ("NAME", "CREATED AT")
     docs = DEFINITION_DOCS
 

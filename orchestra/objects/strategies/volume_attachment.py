@@ -20,19 +20,23 @@ class VolumeAttachmentStrategy(Strategy[storage.VolumeAttachment]):
     """The strategy for VolumeAttachments. The spec is immutable."""
 
     update_requires_resource_version = True
+    # A write of the status subresource changes no field of `metadata`.
     metadata_writable_via_status = ()
     has_generation = False
     no_effect_warning = "Orchestra stores VolumeAttachments, but does not attach any volumes"
     columns = ("NAME", "ATTACHER", "PV", "NODE", "ATTACHED", "AGE")
+    # The field descriptions for `orchestra explain` and OpenAPI.
     docs = CSI_DOCS
 
     def validate(self, errors: FieldErrors, obj: storage.VolumeAttachment) -> None:
         spec = obj.spec
         source = obj.spec.source
+        # The last argument checks the value's syntax. `check_required` also rejects an empty value.
         errors.check_required("spec.attacher", spec.attacher, names.driver_name)
         errors.check("spec.nodeName", spec.nodeName, names.dns_subdomain)
         exactly_one = "must specify exactly one of inlineVolumeSpec and persistentVolumeName"
         if not source.HasField("inlineVolumeSpec"):
+            # This reports "Required value" if its third argument is false, and returns whether it is true.
             if check_not_empty(errors, "spec.source", source.HasField("persistentVolumeName"), exactly_one):
                 errors.check_required(
                     "spec.source.persistentVolumeName", source.persistentVolumeName, names.dns_subdomain
@@ -71,6 +75,7 @@ class VolumeAttachmentStrategy(Strategy[storage.VolumeAttachment]):
 def _validate_inline_volume(errors: FieldErrors, spec: storage.PersistentVolumeSpec, path: str) -> None:
     from orchestra.objects.validation.storage import validate_access_modes
 
+    # `detail` would be added to the error for an empty list.
     validate_access_modes(errors, spec.accessModes, f"{path}.accessModes", detail="")
     check_not_empty(
         errors,

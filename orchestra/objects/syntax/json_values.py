@@ -9,7 +9,7 @@ from typing import Any, Final, NoReturn
 
 from orchestra.base import large_json
 from orchestra.base.errors import BadRequest, too_many_values
-from orchestra.objects.syntax.tree import DEPTH_MAX, PROBLEMS_MAX, VALUES_MAX, TreePath
+from orchestra.objects.syntax.tree import DEPTH_MAX, DOCUMENT_VALUES_MAX, PROBLEMS_MAX, TreePath
 
 _BOM: Final = b"\xef\xbb\xbf"
 _WINDOW_BYTES: Final = 64 << 10
@@ -27,7 +27,7 @@ class _DictWithDuplicates(dict[str, Any]):
     repeated: list[str]
 
 
-def load_json(data: bytes, subject: str, values_max: int = VALUES_MAX) -> tuple[Any, list[TreePath]]:
+def load_json(data: bytes, subject: str, values_max: int = DOCUMENT_VALUES_MAX) -> tuple[Any, list[TreePath]]:
     """Returns the parsed value, and the paths of its duplicate keys. `subject` names the text in errors.
 
     A path is a tuple of keys and list indexes. At most PROBLEMS_MAX paths are returned, the shortest first.

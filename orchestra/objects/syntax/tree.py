@@ -12,7 +12,7 @@ from orchestra.base.records import dataclass
 
 DEPTH_MAX = 64
 # The limit for one document. It suffices for a list of a few thousand pods.
-VALUES_MAX = 250_000
+DOCUMENT_VALUES_MAX = 250_000
 # The limits for what the expansion of YAML aliases may add, over all documents of a text.
 EXPANDED_VALUES_MAX = 100_000
 EXPANDED_BYTES_MAX = 16 * 1024 * 1024
@@ -117,7 +117,7 @@ def unreadable_document(problem: Unreadable) -> Document:
 class Budget:
     """The remaining limits while a text is parsed: values in the current document, and alias expansion."""
 
-    values: int = VALUES_MAX
+    values: int = DOCUMENT_VALUES_MAX
     expanded_values: int = EXPANDED_VALUES_MAX
     expanded_bytes: int = EXPANDED_BYTES_MAX
 
@@ -128,13 +128,13 @@ class Budget:
 
     def next_document(self) -> None:
         """Resets the limit on values, which applies to each document separately."""
-        self.values = VALUES_MAX
+        self.values = DOCUMENT_VALUES_MAX
 
     def take(self, line: int) -> None:
         """Counts one value against the document's limit. Raises: Unreadable beyond the limit."""
         self.values -= 1
         if self.values < 0:
-            raise Unreadable(line, f"more than {VALUES_MAX} values: split the document")
+            raise Unreadable(line, f"more than {DOCUMENT_VALUES_MAX} values: split the document")
 
     def expand(self, line: int, values: int, text_bytes: int) -> None:
         """Counts the size of the value that an alias repeats. Raises: Unreadable beyond the limits."""

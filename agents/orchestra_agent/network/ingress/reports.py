@@ -1,8 +1,9 @@
 """Builds what a node reports about its ingress proxy: the ProxyReport for the master, and Events for users.
 
-A front is one port that Ingresses or a Gateway need. If that port is not available on the node, the front is
-either unserved or moved to a substitute port (see `ports.py`). In a `PortAssignment`, `listening` has each
-front's (host, port) pairs, and `unserved` and `moved` have the reasons. This module does no I/O.
+The proxy serves "routes": the routing rules of Ingresses and of the Gateway API. A "front" is one port that
+Ingresses or a Gateway need. If that port is not available on the node, the front is either unserved or moved
+to a substitute port (see `ports.py`). A `PortAssignment` has three dicts, keyed by the fronts' names:
+`listening` has the (host, port) pairs, and `unserved` and `moved` have the reasons. This module does no I/O.
 
 The last argument of `RecordEvent` is a container's name, and "" because these Events are about the node.
 """
@@ -15,7 +16,7 @@ from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 
 def report_of(assignment: PortAssignment, refused: Mapping[str, str]) -> routes.ProxyReport:
-    """Returns the report of a working proxy. `refused` says why it rejected each rule or certificate."""
+    """Returns a working proxy's report. `refused` says why it left out routing rules or TLS certificates."""
     ports = {front: addresses[0][1] for front, addresses in assignment.listening.items()}
     return routes.ProxyReport(ports=ports, unserved_fronts=assignment.unserved, refused=refused)
 

@@ -1,8 +1,12 @@
 """Loads the node's part of scaling to zero when the node sees the first Service that can scale to zero.
 
-That part holds connections to Services whose pods are scaled down ("asleep"). Its "waker" asks the leading
-master to wake them, and reports idle times. `daemon/parts.py` creates the loader. This is the only module of
-the package that an agent without such a Service imports.
+That part holds connections to Services whose pods are scaled down to zero. Its "waker" asks the master that
+runs the controllers to scale them up again ("wake" them). It also reports each Service's "idle time", which
+is how long it has had no traffic on this node. The master asks for that before it scales a workload down.
+
+`daemon/parts.py` creates the loader. This is the only module of the package that an agent without such a
+Service imports. The `catalog` has the Services that the node knows, and the `outbox` queues messages for the
+master.
 """
 
 import asyncio
@@ -40,7 +44,8 @@ class ScaleToZeroLoader:
     def install_packet_holder(self, kernel: KernelServices, record: Callable[[RecordEvent], None]) -> None:
         """Gives the nftables rules a packet holder, just before they first need one.
 
-        `record` records an Event about the node.
+        The holder keeps a connection's first packets in a netfilter queue until the Service has an endpoint.
+        `kernel` writes the nftables rules of Services, and `record` records an Event about the node.
         """
 
         def changed(key: ServiceKey) -> None:
@@ -57,17 +62,17 @@ class ScaleToZeroLoader:
         return self._is_on.is_set()
 
     async def run(self) -> None:
-        """Answers the leading master's queries about idle times, until it is cancelled."""
+        """Answers the master's queries about idle times, until it is cancelled."""
         await self._is_on.wait()
         await self.waker.run()
 
     def start_session(self) -> None:
-        """Repeats the current requests to wake Services, because a new session with a master has begun."""
+        """Repeats the current requests to wake Services, because the agent has connected to a master."""
         if self._is_on.is_set():
             self.waker.start_session()
 
     def handle_idle_query(self, query: wire.IdleQuery) -> None:
-        """Passes a query to the waker. Without a waker, it reports an idle time of 0 for each Service."""
+        """Passes a query to the waker. Without one nothing was measured, so each Service counts as in use."""
         if self._is_on.is_set():
             self.waker.handle_idle_query(query)
         else:

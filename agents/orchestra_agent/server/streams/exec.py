@@ -1,6 +1,7 @@
 """Serves `orchestra exec` and `kubectl exec`: runs a command in a container, and relays its standard streams.
 
-`dispatcher.py` calls `run_command`. `attach.py` shares the helpers for input and terminals.
+`dispatcher.py` calls `run_command`. `attach.py` shares the helpers for input and terminals. A `PodWorker`
+manages one pod on this node, like the kubelet's pod worker, and its `title` is the pod's NAMESPACE/NAME.
 """
 
 import asyncio
@@ -74,7 +75,7 @@ def _adapt_kubectl_cp(command: list[str]) -> list[str]:
     not map that uid, tar, as the container's root, would fail to restore their owner. The option -o tells tar
     not to restore owners.
     """
-    # The namespace maps the ids from 0 up to, but not including, `count`.
+    # The namespace maps the ids from 0 up to, but not including, `count`. `user` is the agent's uid outside.
     user = user_ids.host_uid()
     if user and user >= user_ids.agent_namespace.count and command[:3] == ["tar", "-xmf", "-"]:
         return ["tar", "-o", *command[1:]]
@@ -97,6 +98,7 @@ async def run_command(call: StreamCall, request: streams.StreamRequest, worker: 
     outputs = files if options.tty else files[-2:]
     ended = False
     try:
+        # `call` is the client's gRPC stream. Each keyword of `send` is a field of the message to the client.
         await call.send(opened=True)
         call.receive(Stdin(files[0] if options.stdin or options.tty else None, tty=options.tty).write)
         async with asyncio.TaskGroup() as tasks:
@@ -104,14 +106,14 @@ async def run_command(call: StreamCall, request: streams.StreamRequest, worker: 
                 tasks.create_task(call.copy(source, field))
             code = await command.ended
             ended = True
-            # The command's background processes may keep the streams open.
+            # The command's background processes may keep the streams open, so read only what is buffered.
             for source in outputs:
                 source.finish()
         await call.send(exit_code=code)
     finally:
         for file in files:
             file.close()
-        # If the client has left early, send the command SIGHUP, unless it is meant to outlast the call.
+        # If the client has left early, send the command SIGHUP, unless the request says to leave it running.
         if not ended and not options.outlasts_call:
             with contextlib.suppress(RuntimeFailure):
                 await runtime.hang_up(command.name)

@@ -1,1 +1,4 @@
-"""Pure functions, without I/O, that compute what the RBAC controller (`auth.roles`) has to write."""
+"""Pure functions that compute the default RBAC roles and bindings, and the rules of aggregated ClusterRoles.
+
+The controller in `auth/roles.py` writes the results.
+"""
