@@ -28,7 +28,7 @@ _READS_TOO_MUCH: Final = RpcStatus(
 
 
 def check_reads(txn: Txn, machine: KvStateMachine) -> None:
-    """Raises EtcdError if a transaction would read too much."""
+    """Raises EtcdError if a transaction would read too much from `machine`, the local key-value store."""
     reads = [read for read in _reads(txn) if not read.count_only]
     if len(reads) < 2:
         return

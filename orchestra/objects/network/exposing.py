@@ -1,8 +1,12 @@
 """Helpers to publish a Service under a host name through an Ingress, and to find an Ingress's URLs.
 
 The commands `orchestra expose` and `orchestra up` (which runs a cluster on one machine) build Ingresses with
-these functions. They, `orchestra doctor` and the dashboard also read an Ingress's routes, addresses,
-certificate problems and warning Events with them.
+these functions. They, the diagnostic command `orchestra doctor` and the dashboard also read an Ingress's
+routes, addresses, certificate problems and warning Events with them.
+
+Orchestra issues certificates itself for an Ingress with the annotation `https.CERTIFICATE`, whose value names
+the issuer. It reports the status of each certificate in another annotation. `ingressRuleValue` is the inlined
+Go struct of a rule, which is a field of its own in protobuf.
 """
 
 import hashlib
@@ -56,7 +60,8 @@ def tls_of(ingress: networking.Ingress, host: str) -> networking.IngressTLS | No
 def issuer_of(ingress: networking.Ingress, host: str) -> str:
     """Returns the issuer of a host's certificate, or "" if the user supplies the certificate.
 
-    The issuer is `https.ACME`, or `https.CLUSTER` for the cluster's own certificate authority.
+    The issuer is `https.ACME`, or `https.CLUSTER` for the cluster's own certificate authority. The value
+    "auto" chooses the latter for a private host name: one without a dot, or in a domain for private use.
     """
     requested = ingress.metadata.annotations.get(https.CERTIFICATE, "")
     if requested == https.AUTO:

@@ -2,6 +2,9 @@
 
 An IPAddress records that an address is in use. The cluster IP allocator creates one for each cluster IP. The
 base class in `strategy.py` documents each attribute and hook of a strategy.
+
+`ip_problem` and the functions of `names` return an error message for an invalid text, and otherwise None.
+`errors.check` runs such a function, records its message, and returns whether the text is valid.
 """
 
 from ipaddress import ip_address
@@ -25,7 +28,9 @@ DOCS = {
 class IPAddressStrategy(Strategy[networking.IPAddress]):
     """The strategy for IPAddresses. The name must be canonical, so that an address has only one store key."""
 
+    # The generic check only requires the name to fit into a URL path. `validate` checks the rest.
     name_syntax = "path_segment"
+    # The objects have no metadata.generation.
     has_generation = False
     columns = ("NAME", "PARENTREF")
     docs = DOCS

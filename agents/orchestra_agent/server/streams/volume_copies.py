@@ -2,10 +2,19 @@
 
 `dispatcher.py` calls `run_command`. It waits until the command is safe according to the node's own view of
 the volume, and then runs it in a child process, the *copier* (`volumes/copier`). It relays the copy's data
-between the copier and the master. copies_v1.proto defines the commands.
+between the copier and the master's gRPC stream (a `StreamCall`). That view is the `VolumeCatalog`: the
+volumes that the master has sent, each with its `users`, which are the pods that may have it open.
 
 A volume's *home* is its directory on the node, in which the folder `data` is what pods mount. A volume is *on
 hold* while an annotation keeps new pods from using it, as during a move.
+
+A command's `source`, `target` and `folders` name folders in the home. copies_v1.proto defines all commands.
+Those that matter here are:
+
+- RECEIVE and IMPORT write a copy from another node or from a backup into `target`.
+- INSTALL makes `source` the new `data`.
+- RETIRE renames `data` to `target`.
+- REMOVE deletes `folders`.
 """
 
 import asyncio
@@ -36,8 +45,10 @@ _PIECE_BYTES: Final = 256 << 10
 def why_unsafe(command: CopyCommand, catalog: VolumeCatalog, node: str) -> str:
     """Returns why the command is not safe on this node at present, or "" if it is safe."""
     volume = catalog.volumes.get(command.volume)
+    # The catalog is current once a master has sent its complete list. Until then it may come from the disk.
     if volume is None or not catalog.is_current or int(volume.metadata.resourceVersion) < command.revision:
         return "the node has not heard of the volume's last change"
+    # A volume is marked for erasure after a user has deleted it or its claim.
     if (
         volume.metadata.uid != command.uid
         or not volumes.node_of(volume)
@@ -105,6 +116,7 @@ class _Pause:
         self._context = context
         self._volume = volume
         self._paused = contextlib.ExitStack()
+        # The copier locks this file during a pause, and lists in it what it has frozen.
         self.lock = context.settings.data_dir / freezer.LOCK_FILE
 
     async def begin(self) -> list[int]:
@@ -122,6 +134,7 @@ class _Pause:
 async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) -> None:
     """Waits until an encoded CopyCommand is safe, runs a copier for it, and sends the result on `call`.
 
+    `context` has the agent's settings, its container runtime and its catalog of volumes.
     Raises: OrchestraError.
     """
     command = CopyCommand.FromString(encoded)
@@ -130,7 +143,7 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
     # COPY_FOLDER is the folder in a volume's home with the last complete copy of the data.
     if (command.source, command.target) == (volumes.DATA_FOLDER, COPY_FOLDER):
         await _until_stopped(catalog, command.volume)
-    await _until_safe(command, catalog, settings.name)
+    await _until_safe(command, catalog, node=settings.name)
     home = settings.data_dir / volumes.home_of(catalog.volumes[command.volume])
     try:
         if command.verb in (CopyCommand.RECEIVE, CopyCommand.IMPORT):
@@ -162,7 +175,7 @@ async def _run(call: StreamCall, home: Path, arguments: list[str], pause: _Pause
         copier_data.close()
         control_task = asyncio.create_task(_handle_control_messages(*await _streams(control, stack), pause))
         stack.callback(control_task.cancel)
-        await _pass_frames(call, *await _streams(data, stack))
+        await _relay_data(call, *await _streams(data, stack))
         return await control_task
 
 
@@ -182,7 +195,7 @@ async def _kill(process: asyncio.subprocess.Process) -> None:
     await process.wait()
 
 
-async def _pass_frames(call: StreamCall, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def _relay_data(call: StreamCall, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     """Passes bytes between the call and the copier in both directions, until the copier ends.
 
     A failed write is ignored: if the copier stops reading, it reports the reason on the control socket.

@@ -60,6 +60,7 @@ _CADVISOR_SERIES: Final = {
 _MACHINE_SERIES: Final = {"cores": ("cpu_cores", "Processors."), "memory_bytes": ("memory_bytes", "Memory.")}
 # A block is a JSON object in /stats/summary, such as `cpu`. For each block, this maps its fields to the
 # agent's counters.
+# `cpu_ns` is the total CPU time. `cpu_nanos` is the current rate in billionths of a core: `_blocks` adds it.
 _BLOCKS: Final = {
     "cpu": {"usageNanoCores": "cpu_nanos", "usageCoreNanoSeconds": "cpu_ns"},
     "memory": {
@@ -101,7 +102,8 @@ class KubeletPages:
         self._pods = {pod.metadata.uid: pod for pod in pods}
         self._now = format_seconds(now_ns // NS_PER_SECOND)
         # By the pod's UID, and then by the name of the container or the interface. The UID "" stands for the
-        # node, and the container "" for a pod or the node as a whole.
+        # node, and the container "" for a pod or the node as a whole. The node's named containers are the
+        # kubelet's "system containers", such as `kubelet` and `runtime`.
         self._values: dict[str, dict[str, dict[str, int]]] = defaultdict(lambda: defaultdict(dict))
         self._interfaces: dict[str, dict[str, Values]] = defaultdict(dict)
         for each in stats.counters:
@@ -125,6 +127,8 @@ class KubeletPages:
         """Returns /runningpods: the names of the pods and containers that have processes, with the images."""
         result = []
         for each in self._counters:
+            # The entry of a whole pod has its name and namespace, since a pod may still run after its object
+            # is deleted. Older agents leave them out.
             stored_pod = self._pods.get(each.uid, core.Pod())
             name = each.name or stored_pod.metadata.name
             if not name or each.container or each.interface:
@@ -192,6 +196,7 @@ class KubeletPages:
                     values,
                     (labels | container_labels) if name else labels,
                 )
+            # A pod's network belongs to no container, so its series are labelled as those of its sandbox.
             sandbox = {"id": f"{cgroup}/sandbox", "image": "sandbox", "name": uid} if uid else {}
             for name, interface_values in self._interfaces[uid].items():
                 _add_samples(

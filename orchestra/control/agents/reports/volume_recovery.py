@@ -1,15 +1,21 @@
 """Repairs PersistentVolumes from the nodes' records, after the store was restored from an older backup.
 
-Each node keeps on its disk the last state that it has seen of its PersistentVolumes: its *record*. Volumes
-have a version annotation that, unlike store revisions, can be compared across a restore. If the master sends
-an older version or lacks the volume, the agent reports its record in `VolumeReport.held`. `volumes.py` then
-applies these functions, which do no I/O.
+Each node keeps on its disk the last state that it has seen of its PersistentVolumes: its *record*. If the
+master sends an older version or lacks the volume, the node's agent reports its record in `VolumeReport.held`.
+`volumes.py` then applies these functions, which do no I/O.
 
-No data is deleted because of a node's report: data that is superseded is *set aside* as a snapshot. Only
-after a restore can a node take a volume over from another node, or recreate a volume. A *chore* is a task for
-a node, queued in the volume's annotation COPIES, which also lists the volume's snapshots and its replica. A
-chore's `keep` is the copy as which the node is to keep its data. The annotation FOUND is a notice for the
-user about what was recovered.
+A volume's version, unlike a store revision, can be compared across a restore. It is the tuple of a
+`generation` (how often the data was replaced or moved), a `serial` (how often the list of its copies has
+changed) and the `size`. `advance` increments the version so that it also exceeds `beyond`, and with
+`new_data` begins a new generation.
+
+The annotation COPIES lists a volume's copies: its snapshots, and its *replica*, which is the copy on another
+node that can take over, and has the name REPLICA. It also queues *chores* (`Cleanup`), which are tasks for a
+node. A chore's `keep` is the copy as which the node is to keep its data.
+
+No data is deleted because of a node's report: data that is superseded is *set aside* as a snapshot whose name
+begins with SET_ASIDE. Only after a restore can a node take a volume over from another node, or recreate a
+volume. The annotation FOUND is a notice for the user about what was recovered.
 """
 
 from typing import Final
@@ -76,6 +82,7 @@ def recreated_volume(
     volume is reserved for a claim with the name of its former claim. Raises: BadRequest for a damaged record.
     """
     record = report.held
+    # A volume is marked for erasure after a user has deleted it or its claim.
     is_deleted = record.metadata.HasField("deletionTimestamp") or volumes.is_marked_for_erasure(record)
     if (
         is_deleted
@@ -131,6 +138,7 @@ def adopt_node_record(
         and recorded_node == node
         and stored_node != node
         and _predates(record, restored_ns)
+        # A creationTimestamp is rounded down to a whole second.
         and ns_of(volume.metadata.creationTimestamp) + NS_PER_SECOND > restored_ns
     )
     if version_of(record) <= version_of(volume) and not is_duplicate:

@@ -1,9 +1,12 @@
 """Collects resource usage from the nodes, for the plots of the dashboard's history.
 
-It runs on the leading master. In each "round" it asks every node's agent, through the hub that holds their
-sessions, for a "reading" of each pod. It stores a sample for each pod and node, and the sums for each
-top-level workload, each namespace and the cluster. A "subject" is the key of such a series of samples: (kind,
-namespace, name). `pack` encodes a sample as a few bytes.
+It runs on the leading master (the one that runs the controllers). The `AgentHub` holds the connections
+("sessions") of the nodes' agents, and the master's informers. In each "round" the sampler asks every agent
+for a "reading" of each pod: a message with its usage since the last reading.
+
+A "sample" is the usage at one time, which `pack` encodes as a few bytes. The sampler stores one for each pod
+and node, and the sums for each top-level workload, each namespace and the cluster. A "subject" is the key of
+such a series of samples: (kind, namespace, name).
 """
 
 import asyncio
@@ -22,7 +25,7 @@ from orchestra.control.insight.refs import ObjectName, application_of
 from orchestra.objects import kinds
 from orchestra.pb import metrics_v1_pb2 as metrics
 
-# The leader asks at most this many agents per second, so a round takes five minutes at 5,000 nodes.
+# At most this many agents are asked per second, so a round takes five minutes at 5,000 nodes.
 _NODES_PER_SECOND: Final = 17
 # At most this many readings of one node are used.
 _READINGS_MAX: Final = 2000
@@ -31,7 +34,7 @@ _FIRST_SECONDS: Final = 5.0
 
 
 class UsageSampler:
-    """There is one for each term of leadership. Start `run` under a supervisor."""
+    """A master creates one each time that it becomes the leader, and runs `run` as a background task."""
 
     def __init__(self, history: ClusterHistory, hub: AgentHub, clock: Clock, interval_seconds: float) -> None:
         self._history = history
@@ -66,9 +69,11 @@ class UsageSampler:
             await asyncio.gather(*map(self._sample_node, nodes))
         now = self._now()
         for subject, total in self._sums.items():
+            # This lets other tasks run if the loop has taken too long.
             await yield_if_due()
             self._history.series.add(subject, pack(total._replace(time=now)))
         self._sums = {}
+        # This marks the samples up to now as complete, and drops the expired ones.
         self._history.end_round(now)
 
     def _now(self) -> int:
@@ -82,16 +87,18 @@ class UsageSampler:
         now = self._now()
         pods = self._hub.informers.of(kinds.POD)
         node_sample = UsageSample(now)
+        # The node's own CPU and memory usage come with its agent's last heartbeat.
         if (heartbeat := self._hub.usage(node)) is not None:
             node_sample = UsageSample(now, heartbeat.cpu_millis / 1000, heartbeat.memory_bytes)
         for reading in readings:
             await yield_if_due()
             sample = _sample_of(reading, now)
             if not reading.name:
-                # A reading without a name is about the node itself.
+                # A reading without a name has the node's network traffic.
                 node_sample = node_sample.plus(sample)
             elif pods.revision_of((reading.namespace, reading.name)) is not None:
-                # The pod still exists.
+                # The pod still exists, as the informer has a revision of it. A node's sample sums up the
+                # container restarts of its pods.
                 node_sample = node_sample._replace(restarts=node_sample.restarts + sample.restarts)
                 self._add_pod(reading, sample)
         self._history.series.add((kinds.NODE.kind, "", node), pack(node_sample))

@@ -41,7 +41,8 @@ FUNCTIONS: Final = _by_name(
     for overload in module.OVERLOADS
 )  # fmt: skip
 
-# The types that an expression can name, as in `type(self) == string`.
+# The types that an expression can name, as in `type(self) == string`. A type's `value_kind` is the name that
+# `kind_of` returns for its values at run time. COMPARABLE are the scalar types that `<` can order.
 TYPE_NAMES: Final = {
     of_type.value_kind: of_type
     for of_type in (
@@ -73,7 +74,7 @@ class Dispatcher(dict[tuple[type, ...], Function]):
         ]
 
     def choose(self, *values: Any) -> Function:
-        """Returns the implementation for these arguments, and adds it to the cache."""
+        """Returns the implementation for these arguments, wrapped to charge its CEL cost, and caches it."""
         kinds = [kind_of(value) for value in values]
         function = next(
             (overload.with_cost() for overload in self._overloads if overload.accepts(kinds)),

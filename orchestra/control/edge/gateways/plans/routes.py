@@ -1,8 +1,13 @@
 """Computes the plan of an HTTPRoute or a GRPCRoute: its listeners, its conditions and its rules.
 
-`planner.py` calls `plan_route`, which does no I/O. The compiled rules are copied to each pair of a host name
-and a front (a port on which the nodes' proxies listen) at which the route is served.
-The route table is the leader's collection of all routes, which it sends to the proxies.
+A "plan" is everything that is computed for one Gateway API object: how to serve it, and its status.
+`planner.py` calls `plan_route`, which does no I/O. A plan reads other objects through `PlanInputs`, which
+records each lookup as a "fact": a tuple that names an object, or a statement that another plan makes. The
+plan is computed again when one of these facts changes.
+
+The route table is the control plane's collection of all routes, which it sends to the nodes' proxies. The
+compiled rules are entered into it for each pair of a host name and a "front" (a port on which the proxies
+listen) at which the route is served. GROUP is the API group of the Gateway API.
 """
 
 from collections.abc import Mapping, Sequence
@@ -39,7 +44,7 @@ class RoutePlan:
     generation: int
     # Each parentRef to such a Gateway, with its condition Accepted.
     parents: list[tuple[Json, ConditionValue]] = field(default_factory=list)
-    # The condition ResolvedRefs.
+    # The condition ResolvedRefs. The default says that all references are resolved.
     resolved: ConditionValue = RESOLVED
     # For each rule that is not served, its field path and the reason.
     dropped: Sequence[str] = ()
@@ -50,7 +55,7 @@ class RoutePlan:
 
 
 def attachment_fact(gateway: ResourceRef, listener: str) -> Fact:
-    """Returns the fact (see `inputs.py`) by which the planner counts the routes attached to a listener."""
+    """Returns the fact by which the planner counts the routes that are attached to a listener."""
     return "attached", gateway, listener
 
 
@@ -62,6 +67,7 @@ def plan_route(
     for parent in route.spec.get("parentRefs", ()):
         if (parent.get("group", GROUP), parent.get("kind", GATEWAY)) == (GROUP, GATEWAY):
             ref = ResourceRef(GATEWAY, parent.get("namespace") or route.ref.namespace, parent["name"])
+            # This ordered set has the facts on which the plan depends, even if the Gateway does not exist.
             inputs.dependencies[ref] = None
             if ref in gateways:
                 parents.append((parent, gateways[ref]))
@@ -105,12 +111,14 @@ def _attach(
             if not listener.fronts:
                 continue
             for name in names:
+                # A name's requests go only to the listener on that port whose hostname matches it best.
                 if gateway.is_most_specific(listener, name):
                     hosts.update((HostKey(front, name), part) for front in listener.fronts)
     if len(hosts) * rules.size > _BYTES_MAX:
         raise RouteTooLarge(
             f"With a copy for each port and hostname, its rules have more than {_BYTES_MAX} bytes"
         )
+    # `created` is the route's creationTimestamp, by which the older route wins a conflict in the table.
     plan.table_entry = SourceRoutes(str(route.ref), route.created, hosts)
 
 
@@ -135,6 +143,7 @@ def _match_parent(
         return ConditionValue(False, "NotAllowedByListeners", message), []
     matching = []
     for listener in allowing:
+        # `intersection` returns the host name that matches just what both match, or None. "" matches all.
         shared = (intersection(listener.hostname, name) for name in route.spec.get("hostnames") or ("",))
         if names := [name for name in shared if name is not None]:
             matching.append((listener, names))

@@ -18,6 +18,7 @@ class NewNodeTaint(Plugin["core.Node"]):
     """
 
     kinds = (NODE,)
+    # The plugin applies only to API requests, and not to Orchestra's own writes.
     needs_caller = True
 
     async def mutate(self, request: "Request[core.Node]") -> None:
