@@ -1,8 +1,9 @@
 """Remembers across a restart that a master was stopped gracefully, by a marker file in its data directory.
 
-If such a master is the first to lead after its restart, all masters were down on purpose. Nodes may have been
-shut down meanwhile, with no master to report that to. So the control plane does not treat their absence as a
-crash. `run.py` writes the marker, and the control plane queries it at the start of each term of leadership.
+One master at a time is elected to lead, which means to run the controllers. If a gracefully stopped master is
+the first to lead after its restart, all masters were down on purpose. Nodes may have been shut down
+meanwhile, with no master to report that to. So the control plane does not treat their absence as a crash.
+`run.py` writes the marker, and the control plane queries it at the start of each term of leadership.
 """
 
 import contextlib
@@ -18,7 +19,10 @@ _MARKER_FILE: Final = "stopped"
 
 
 class PlannedStop:
-    """The marker of a graceful stop. The constructor reads and deletes it. Run `watch` as a task."""
+    """The marker of a graceful stop. The constructor reads and deletes it. Run `watch` as a task.
+
+    `name` is the name of this master.
+    """
 
     def __init__(self, data_dir: Path, name: str, election: LeaderElection) -> None:
         self._path = data_dir / _MARKER_FILE
@@ -26,7 +30,7 @@ class PlannedStop:
         self._election = election
         # Whether this master was stopped gracefully, and no master is known to have led since.
         self._is_pending = self._path.exists()
-        # A marker that cannot be deleted is safe: at worst, a missing node's pods are not failed over.
+        # A marker that cannot be deleted is safe: at worst, a missing node's pods are not replaced elsewhere.
         with contextlib.suppress(OSError):
             self._path.unlink()
 
@@ -45,7 +49,11 @@ class PlannedStop:
         return was_pending
 
     def record(self) -> None:
-        """Writes the marker. That may fail for a master on etcd, which need not have a data directory."""
+        """Writes the marker.
+
+        That may fail if the cluster's state is in an external etcd, since a master then needs no data
+        directory.
+        """
         try:
             self._path.touch()
         except OSError as error:

@@ -1,11 +1,12 @@
 """Parses those extensions of an X.509 certificate that Go's crypto/x509 knows (RFC 5280, §4.2).
 
-Some are parsed only because Go refuses a certificate in which they are malformed. `certificate.py` calls
-this module.
+The aim is to accept the same certificates as Kubernetes, which is written in Go. So some extensions are
+parsed only because Go refuses a certificate in which they are malformed. `certificate.py` calls this module.
 
-A `DerReader` is a cursor in a series of DER elements, and is true while elements are left. Its method `enter`
-returns a reader for the content of the next element, by default a SEQUENCE. The context-specific tag [n] is
-written `PRIMITIVE + n` or `CONSTRUCTED + n`.
+A `DerReader` is a cursor in the DER elements of the bytes `data`, and is true while elements are left. It
+also has a description of those bytes, for the error that `malformed` returns. `is_at` tests the tag of the
+next element. `enter` returns a reader for the content of the next element, by default a SEQUENCE. The
+context-specific tag [n] is written `PRIMITIVE + n` or `CONSTRUCTED + n`.
 """
 
 import ipaddress
@@ -30,7 +31,7 @@ _NEVER_CRITICAL: Final = {
     "2.5.29.35": "authority key identifier",
     "1.3.6.1.5.5.7.1.1": "authority info access",
 }
-# The contents of an OBJECT IDENTIFIER whose numbers may have any size.
+# The ID of a certificate policy: the contents of an OBJECT IDENTIFIER whose numbers may have any size.
 _POLICY: Final = re.compile(rb"(?:(?:[\x81-\xff][\x80-\xff]*)?[\x00-\x7f])+")
 
 
@@ -63,7 +64,7 @@ class Extensions:
     names: list[tuple[int, str | IpAddress]] = field(default_factory=list)
     # The permitted and the excluded names.
     name_constraints: tuple[Subtrees, Subtrees] | None = None
-    # Policies are the contents of their OIDs. A mapping has the issuer's policy first.
+    # Each certificate policy is given as the contents of its OID. A mapping has the issuer's policy first.
     policies: list[bytes] = field(default_factory=list)
     policy_mappings: list[tuple[bytes, bytes]] = field(default_factory=list)
     # How many more certificates may follow in a chain before each rule applies. A negative number means
@@ -104,7 +105,7 @@ def _ascii(contents: bytes, reader: DerReader) -> str:
 
 
 def _key_usage(parsed: Extensions, value: DerReader) -> None:
-    bits, _ = value.read_bits()
+    bits, _padding_bits = value.read_bits()
     # Keep the first nine of 16 bits.
     parsed.key_usage = int.from_bytes(bits[:2].ljust(2, b"\0")) >> 7
 

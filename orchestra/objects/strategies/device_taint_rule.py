@@ -26,7 +26,10 @@ DOCS = {
 
 
 class DeviceTaintRuleStrategy(Strategy[resource.DeviceTaintRule]):
-    """The strategy for DeviceTaintRules. It sets the taint's timeAdded, where tolerationSeconds start."""
+    """The strategy for DeviceTaintRules.
+
+    It sets the taint's timeAdded, which is the time from which a toleration's tolerationSeconds are counted.
+    """
 
     docs = DOCS
 

@@ -31,6 +31,7 @@ class OutboundRequest(NamedTuple):
     """A request. Its headers must not include Host, and may include Content-Length only with `read_body`."""
 
     method: str
+    # The path with its query.
     target: str
     headers: Headers
     body: bytes = b""
@@ -43,7 +44,8 @@ class OutboundRequest(NamedTuple):
 class HttpConnection:
     """One connection. After `send_request`, `status` and `headers` are those of the response.
 
-    `endpoint` is the server's address and port, and `tls` is the TLS session on top of `transport`.
+    `endpoint` is the server's address and port. `transport` is a TCP connection or a tunnel to the server's
+    pod, which a background task reads from. `tls` is the TLS session on top of it.
     """
 
     def __init__(self, endpoint: ServiceEndpoint, transport: BackgroundConnection, tls: TlsTunnel) -> None:
@@ -65,7 +67,7 @@ class HttpConnection:
     async def send_request(self, host: str, request: OutboundRequest) -> None:
         """Sends a request, and waits for the head of its response.
 
-        Raises: ApiError, OSError, h11.ProtocolError.
+        Raises: ApiError if the tunnel fails, OSError, h11.ProtocolError.
         """
         http = self._http
         headers = [("host", host), *request.headers]

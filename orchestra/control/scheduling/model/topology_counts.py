@@ -3,12 +3,17 @@
 kube-scheduler recounts the matching pods for every pod that it schedules. Here the counts are cached, and
 updated as pods come and go. The terms:
 
-- A "shape" (PodShape) has the fields of a pod that affect scheduling. A "placed" pod is bound or assumed.
-- A "domain" is the set of nodes with the same value of a topology key. A NodeSet is a bitmask of nodes.
+- A "shape" (PodShape) has the fields of a pod that affect scheduling. Its `rules` are its affinity and
+  anti-affinity `terms` and its topology spread constraints (`spreads`). Its `owner` is its controller's uid.
+- A "placed" pod is bound, or assumed: the scheduler has chosen its node, and not yet bound it.
+- A NodeView is the scheduler's record of one node. NumberedNodes holds them all, and gives each one its own
+  `bit`. A NodeSet is a bitmask of such bits.
+- A "domain" is the set of nodes with the same value of a topology key.
 - A "scope" is the label selector and the namespaces of an affinity term or a spread constraint.
 - A "group" is a set of placed pods that no rule can tell apart.
 - A "counter" counts, for each domain, the pods of all groups that match one PodQuery.
-- "Tags" are index keys. A group can match a query only if the two share a tag.
+- "Tags" are index keys, such as `(namespace,)` or `(namespace, label key, label value)`. A group can match a
+  query only if the two share a tag.
 - A scheduling decision has a "work budget". When that is used up, DecisionPaused is raised, and the caller
   repeats the call later to continue.
 
@@ -126,6 +131,8 @@ class DomainCounter:
 
     def refresh(self) -> None:
         """Rebuilds the sets of nodes from `counts`. Raises: DecisionPaused."""
+        # The nodes of each domain. `partition` groups all nodes by a function's result, which it caches under
+        # the given key, and `domains` groups them by the value of a label.
         self._domains: Mapping[str | None, NodeSet] = {}
         if self.key == EACH_ZONE:
             self._domains = self._nodes.partition(self.key, self.domain_of)
@@ -181,6 +188,8 @@ class DomainCounter:
         if self.is_stale:
             return
         nodes = node.bit if self.key == EACH_NODE else self._domains[domain]
+        # Move the domain's nodes from the old count to the new one. `toggle_nodes` removes the nodes from an
+        # entry that has them, and adds them to one that does not.
         if before:
             toggle_nodes(self.nodes_by_count, before, nodes)
         if after:
@@ -196,12 +205,13 @@ class DomainCounter:
 
 def _anti_affinity_keys(term: AffinityTerm) -> list[str]:
     """Returns the label keys that a required anti-affinity term selects by, and none for other terms."""
+    # A negative weight marks anti-affinity.
     excludes = term.is_required and term.weight < 0
     return [each.key for each in term.scope.selector.requirements] if excludes else []
 
 
 class TopologyIndex:
-    """The pod groups of one ClusterView, and the counters that plugins have recently requested."""
+    """The pod groups of the cluster, and the counters that plugins have recently requested."""
 
     def __init__(self, nodes: NumberedNodes) -> None:
         self._nodes = nodes

@@ -1,8 +1,12 @@
 """CEL's string functions, including the searches with regular expressions ("patterns").
 
-Indexes count characters, not bytes. Each declaration at the end gives the CEL name, the parameter types, the
-result type, the implementation and optionally a cost function. The argument `run` is the state of the
-evaluation. It limits Kubernetes' "cost", and also "work", our own measure that approximates running time.
+Indexes count characters, not bytes. At the end, `function` declares `name(a, b)` and `method` declares
+`a.name(b)`. Each takes the CEL name, the parameter types, the result type, the implementation and optionally
+a function that computes the cost from the CEL arguments.
+
+An implementation's first argument, `run`, is the state of the evaluation. It limits Kubernetes' "cost", and
+also "work", our own measure that approximates running time. `run.charge_work` spends an estimated amount of
+work, and `run.charge_string` spends the work of creating a string of the given length.
 """
 
 from collections.abc import Sequence
