@@ -16,7 +16,8 @@ log = get_logger("agent")
 DATA_DIR_MODE = 0o711
 # The agent's umask.
 FILES_UMASK = 0o022
-# The file in the data directory that identifies the pod network of a rootless agent.
+# A file in the data directory. Agents that run without root can share a pod network on one machine, and this
+# file holds the ID of the network that this agent uses.
 NETWORK_FILE = "network"
 
 
@@ -30,6 +31,7 @@ def locked(data_dir: Path) -> Iterator[None]:
         data_dir.mkdir(mode=DATA_DIR_MODE, parents=True, exist_ok=True)
         path = data_dir / "agent.lock"
         if path.is_dir():
+            # Renames it to agent.lock.damaged.
             move_aside(path, "it is a directory")
         lock = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     except OSError as error:

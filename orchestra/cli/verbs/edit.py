@@ -1,7 +1,9 @@
 """Implements `orchestra edit`, which opens objects in the user's editor, and sends the changes as a patch.
 
 Like `kubectl edit`, it reopens the editor after an invalid edit, with the errors as comments at the top.
-The exception `Reported` carries error lines that are printed as they are.
+The exception `Reported` carries error lines that are printed as they are. `session.write` prints to standard
+output, and `session.warn` to standard error. The argument `custom=True` makes a function accept custom
+objects (those of a CustomResourceDefinition) as well as built-in ones.
 """
 
 import asyncio
@@ -123,6 +125,8 @@ def _parse_edited(body: str, obj: ApiObject, file_name: str) -> tuple[ManifestOb
         return None, errors_found
     if len(result.objects) != 1:
         return None, [f"there must be exactly one object, found {len(result.objects)}"]
+    # `found.data` is the object as JSON. `found.obj` is a protobuf message, or a dictionary for a custom
+    # object, which `custom_object` converts to an object with the attribute `metadata`.
     found = result.objects[0]
     edited = (
         custom_object(kind, found.obj)
@@ -158,6 +162,7 @@ async def _edit_object(session: Session, changes: ChangePrinter, obj: ApiObject,
     """Lets the user edit one object in a file in `folder`, until the edit is accepted or cancelled."""
     kind = kind_of(obj)
     shown = manifest(obj, managed_fields=session.options.show_managed_fields)
+    # `file_name_for` escapes the characters and names that Windows reserves.
     path = folder / file_name_for(f"{kind.plural}-{obj.metadata.name[:60]}.yaml")
     original = body = yaml_text(shown)
     errors_found: list[str] = []
@@ -194,6 +199,7 @@ async def _edit_object(session: Session, changes: ChangePrinter, obj: ApiObject,
         try:
             patched = await session.client.patch(
                 kind,
+                # This is "" for a cluster-scoped kind.
                 request_namespace(kind, obj.metadata.namespace),
                 obj.metadata.name,
                 patch,
@@ -232,7 +238,9 @@ async def _edit(session: Session) -> int:
     with tempfile.TemporaryDirectory(prefix="orchestra-edit-") as folder:
         for obj in found.objects:
             await _edit_object(session, changes, obj, Path(folder))
+    # Prints the edited objects if -o asks for them.
     changes.finish()
+    # Fails if some of the requested objects could not be fetched.
     found.raise_failures()
     return 0
 

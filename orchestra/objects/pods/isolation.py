@@ -1,8 +1,8 @@
 """Decides whether a node's container runtime can provide the isolation that a pod needs.
 
-Not every node can: a runtime may lack Linux namespaces, and an agent may run without root. Agents publish
-their abilities as node labels. The scheduler checks a pod against these labels, and the agent checks again,
-because a pod can be bound to a node without the scheduler.
+Not every node can: a runtime may run containers without Linux namespaces, and an agent (Orchestra's kubelet)
+may run without root. Agents publish their abilities as node labels. The scheduler checks a pod against these
+labels, and the agent checks again, because a pod can be bound to a node without the scheduler.
 
 A *requirement* is a phrase for error messages, such as "privileged", or "user 1000" for a runAsUser.
 """
@@ -19,7 +19,8 @@ RUNTIME_LABEL = "orchestra.dev/runtime"
 NAMESPACES = "namespaces"
 # Set on nodes whose agent does not run as root. The value is the agent's user ID, which containers can use.
 USER_LABEL = "orchestra.dev/user"
-# Set on such a node if the user has subordinate IDs. Containers can run as any user ID below the value.
+# Set on such a node if the user has subordinate IDs (/etc/subuid). Containers can run as any user ID below
+# the value.
 IDS_LABEL = "orchestra.dev/user-ids"
 # Set on nodes that can give a pod a user namespace.
 USER_NAMESPACES_LABEL = "orchestra.dev/user-namespaces"
@@ -27,7 +28,8 @@ USER_NAMESPACES_LABEL = "orchestra.dev/user-namespaces"
 USER_NAMESPACE_REQUIREMENT = "a user namespace for hostUsers: false"
 # The pod annotation that gives host devices to all containers, or with the suffix ".NAME" to one container.
 DEVICES_ANNOTATION = "orchestra.dev/devices"
-# The pod annotation that, with the value `live`, lets containers see later changes to the node's files.
+# A pod annotation for containers that run on the node's own files instead of an image. With the value `live`,
+# they also see the changes that the node makes to those files later.
 NODE_FILES = "orchestra.dev/node-files"
 # Admission permanently adds this annotation to a pod whose namespace enforces a Pod Security level.
 CONFINED = "orchestra.dev/pod-security"
@@ -39,7 +41,10 @@ def is_confined(pod: core.Pod) -> bool:
 
 
 def why_own_network(pod: core.Pod) -> str:
-    """Returns why the pod cannot share the host's network where there is no pod network, or "" if it can."""
+    """Returns why the pod needs a network namespace of its own, or "" if it does not.
+
+    A pod without such a reason can also run on a node that has no pod network, where it shares the host's.
+    """
     if is_confined(pod) and not pod.spec.hostNetwork:
         return "Pod Security"
     sysctls = pod.spec.securityContext.sysctls

@@ -4,8 +4,8 @@ A Node is a machine of the cluster. It is registered by its agent, which is Orch
 kubelet. The base class in `strategy.py` documents each attribute and hook of a strategy.
 
 A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
-a warning, because Orchestra 0.4.0 accepted such objects. `errors.with_kubernetes_*` records the field path or
-reason that Kubernetes reports, where ours differs.
+a warning, because Orchestra 0.4.0 accepted such objects. `errors.with_kubernetes_path(ours, theirs)` returns
+a view of `errors` that also records the field path that Kubernetes reports, where ours differs.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -163,9 +163,11 @@ class NodeStrategy(Strategy[core.Node]):
         ]
 
     def related_queries(self, obj: core.Node) -> RelatedQuery:
+        """Returns the query for the node's pods, which `describe` receives as `related`."""
         return RelatedQuery(POD, fields=f"spec.nodeName={obj.metadata.name}")
 
     def describe(self, out: Description, obj: core.Node, related: Sequence[core.Pod]) -> None:
+        """Writes the text of `orchestra describe node` to `out`. `level` is the depth of indentation."""
         from orchestra.objects.printers.containers import describe_resources
 
         out.name_and_namespace(obj.metadata)
@@ -207,8 +209,10 @@ def _validate_status(errors: FieldErrors, status: core.NodeStatus) -> None:
     for field, amounts in (("capacity", status.capacity), ("allocatable", status.allocatable)):
         for name, quantity in sorted(amounts.items()):
             path = f"status.{field}[{name}]"
+            # This parses the quantity. If it is invalid or negative, it adds a violation and returns None.
             amount = errors.quantity(path, quantity.string)
-            # `nanos` is the quantity in billionths. Pods and extended resources are counted in whole units.
+            # `nanos` is the quantity in billionths, and NANO is one whole unit. Pods and extended resources
+            # are counted in whole units.
             if amount and amount.nanos % NANO and (name == "pods" or "/" in name):
                 errors.lenient.invalid(path, quantity.string, "must be an integer")
     seen = set[tuple[str, str]]()

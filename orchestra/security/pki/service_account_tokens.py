@@ -24,7 +24,8 @@ from orchestra.security.pki.keys import load_private
 if TYPE_CHECKING:
     from joserfc.jwk import ECKey, GuestProtocol
 
-# The tokens' issuer. It is also an audience of the cluster's API, and the only one that release 0.4.0 knows.
+# The tokens' issuer. It is also an audience of the cluster's API, and the only one that Orchestra 0.4.0
+# knows. CLUSTER_TLS_NAME is a fixed DNS name that is in the TLS certificate of every API server.
 AUDIENCE: Final = f"https://{CLUSTER_TLS_NAME}"
 # The audiences of a token whose request names none. Programs expect the first, which is kubeadm's default.
 DEFAULT_AUDIENCES: Final = ("https://kubernetes.default.svc.cluster.local", AUDIENCE)
@@ -48,7 +49,8 @@ class Claims(NamedTuple):
     expires_seconds: int
     pod: str = ""
     pod_uid: str = ""
-    # The ID of the credential of the node that requested the token. Revoking the node revokes the token.
+    # If a node requested the token for a pod: the ID of the credential with which that node authenticates.
+    # Revoking the node's credential revokes the token.
     holder: str = ""
     secret: str = ""
     secret_uid: str = ""
@@ -60,7 +62,7 @@ class Claims(NamedTuple):
 
 
 def sign(claims: Claims, private_key: bytes) -> str:
-    """Returns the signed token for these claims."""
+    """Returns the signed token for these claims. `private_key` is an elliptic-curve key in PEM."""
     bound: dict[str, Any] = {
         "namespace": claims.namespace,
         "serviceaccount": {"name": claims.account, "uid": claims.account_uid},

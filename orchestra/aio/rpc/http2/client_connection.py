@@ -2,7 +2,14 @@
 
 `Http2Channel` creates it. It passes each stream's events to the `ClientCall` that owns the stream, and queues
 calls while the server's limit of concurrent streams is reached. The base class does the I/O and the
-keep-alive.
+keep-alive. It provides these attributes:
+
+- `http2` is the state of the protocol. It has the open `streams` by ID, and `control`, which handles pings
+  and settings.
+- `sender` builds the outgoing frames. Its `going_away` is true if no new stream may be opened, because the
+  server has sent GOAWAY or the stream IDs are used up.
+
+The module `causes` has the texts that tell users why a connection has failed.
 """
 
 import asyncio
@@ -61,6 +68,8 @@ class ClientConnection(BaseConnection):
         """Returns once a ping stays unanswered and no other data arrives, or the connection is lost.
 
         It pings even while data arrives from the server, because the network may work in only one direction.
+        A client that knows several servers uses this to decide when to try another one. So the `probe_*`
+        times of `keepalive`, which apply here, are shorter than those of the ordinary keep-alive.
         """
         while self.transport is not None:
             now = self.loop.time()
@@ -72,6 +81,8 @@ class ClientConnection(BaseConnection):
                 await asyncio.sleep(keepalive.probe_interval_ms / 1000)
                 continue
             left = max(self._probe_sent_at, self._last_received_at) + keepalive.probe_timeout_ms / 1000 - now
+            # `is_uploading` means that much data is queued for a server that acknowledges it, which delays
+            # the ping. `has_unread` means that the socket holds received data, which may include the answer.
             if left <= 0 and not is_uploading(self.transport) and not has_unread(self.transport):
                 return
             # While data is still being sent or waits to be read, check again after a quarter of the timeout.
@@ -100,6 +111,7 @@ class ClientConnection(BaseConnection):
         """Whether a large read is parsed over several event loop iterations.
 
         That is needed only with many open calls, because then each message wakes a different task.
+        BATCH_SIZE is the number of streams that may be handled without a pause for other tasks.
         """
         return len(self.http2.streams) > BATCH_SIZE
 
@@ -152,13 +164,16 @@ class ClientConnection(BaseConnection):
 
         def end(stream: Http2Stream) -> None:
             if stream.owner is not None:
+                # `sent=False` tells the call that the server has certainly not processed it.
                 stream.owner.end(Code.UNAVAILABLE, why, sent=stream.id <= self._last_written_stream_id)
 
         call_in_batches(self.http2.streams.values(), end)
         self._begin_queued()
 
     def handle(self, event: Event) -> None:
+        # The meaning of `value` depends on the kind. `ended` is whether the server has finished the stream.
         kind, stream, value, ended = event
+        # READY reports the server's first SETTINGS frame, and PONG the acknowledgment of a ping.
         if kind == http2.READY:
             if not self.ready.done():
                 self.ready.set_result(None)
@@ -181,6 +196,7 @@ class ClientConnection(BaseConnection):
             elif kind == http2.RESET:
                 call.on_reset(value)
             elif kind == http2.WRITABLE:
+                # The stream's queued data has been sent, so the call may write more.
                 call.on_writable()
         except StreamFailure as failure:
             call.end(Code.INTERNAL, failure.reason, reset=failure.code)

@@ -1,12 +1,16 @@
 """The connection pools for a master's calls to webhooks and aggregated API servers.
 
-There is one pool for each server. It resolves the server to its endpoints (each a `ServiceEndpoint`: address,
-port and pod), balances requests over them round-robin, retries where that is safe, and keeps idle
-connections.
+There is one pool for each server (an `ExtensionServer`). It resolves the server to its endpoints (each a
+`ServiceEndpoint`: address, port and pod), balances requests over them round-robin, retries where that is
+safe, and keeps idle connections. A "stream" is a long-running request, such as a watch.
 
-A connection to a pod is a tunnel through the leading master and the agent of the pod's node. A server's pods
-may be asleep, which means scaled to zero while idle. A call then wakes them and waits, unless it is routine
-(`IS_ROUTINE`), such as a periodic availability check.
+A connection to a pod is a tunnel through the agent (Orchestra's kubelet) of the pod's node. The tunnel passes
+through the leader, which is the master that the agents are connected to. `PodStreams` opens such tunnels.
+
+A server's pods may be asleep, which means scaled to zero while idle. A call then wakes them and waits, unless
+the context variable `IS_ROUTINE` marks it as routine, as for a periodic availability check.
+
+A failed call raises RemoteError, whose attribute `why` is a `FailureCause`.
 """
 
 import asyncio
@@ -123,12 +127,12 @@ class ConnectionPools:
         seconds: float,
         limit: int,
     ) -> ExtensionResponse:
-        """Sends a request and returns its whole response. See `ExtensionTransport.send`.
+        """Sends a request and returns its whole response.
 
         `target` is the path with its query, `seconds` the timeout, and `limit` the most bytes of the body.
         """
-        agent = "kube-aggregator" if server.is_aggregated else "kube-apiserver-admission"
-        request = OutboundRequest(method, target, (("user-agent", agent), *headers), body)
+        user_agent = "kube-aggregator" if server.is_aggregated else "kube-apiserver-admission"
+        request = OutboundRequest(method, target, (("user-agent", user_agent), *headers), body)
         async with self.exchange(server, request, seconds, is_stream=False) as connection:
             try:
                 return ExtensionResponse(
@@ -142,7 +146,7 @@ class ConnectionPools:
     async def lines(
         self, server: ExtensionServer, target: str, headers: Headers, seconds: float
     ) -> AsyncGenerator[bytes, None]:
-        """Yields the lines of a streamed response. See `ExtensionTransport.lines`."""
+        """Yields the non-empty lines of the response to a GET, until it ends or `seconds` have passed."""
         until = asyncio.get_running_loop().time() + seconds
         partial_line = bytearray()
         async with self.exchange(
@@ -252,6 +256,7 @@ class ConnectionPools:
             try:
                 if not pool.has_fresh_endpoints():
                     await self._resolve(pool)
+                # `server.service` is the Service's namespace and name, or None for a webhook with a URL.
                 if pool.may_sleep and server.service and not is_kept_awake and not IS_ROUTINE.get():
                     wait_reasons[:] = (_asleep_error(server),)
                     is_kept_awake = True
@@ -308,6 +313,7 @@ class ConnectionPools:
 
         try:
             attempts = [partial(attempt, each) for each in endpoints]
+            # Each further attempt starts when one has failed, or after a short time without a result.
             _, connection = await first_to_succeed(attempts, (RemoteError,), discard)
             return connection
         except RemoteError:
@@ -337,6 +343,7 @@ class ConnectionPools:
                     pool, endpoint, BackgroundConnection(dial(endpoint.address, endpoint.port), None)
                 )
             try:
+                # The Pipe carries the bytes that are sent into the tunnel.
                 tunnel = tunnel_to(self._pod_streams, tunnel_request, Pipe())
                 return await self._secure(pool, endpoint, BackgroundConnection(tunnel, self._leader_changed))
             except Unavailable as error:
@@ -358,6 +365,7 @@ class ConnectionPools:
     ) -> HttpConnection:
         """Waits until the transport is connected, and performs the TLS handshake."""
         self._transports.add(transport)
+        # The transport's task reads from the connection, and ends when the connection does.
         transport.task.add_done_callback(lambda _: self._transports.discard(transport))
         try:
             await transport.connected()
@@ -433,6 +441,7 @@ class _Pool:
             if (
                 connection.endpoint == endpoint
                 and (connection.idle_since or 0) > since
+                # This means that the server has sent nothing that is still unread.
                 and connection.transport.is_drained
             ):
                 self.idle.pop(connection).cancel()
