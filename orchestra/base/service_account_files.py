@@ -11,7 +11,7 @@ FOLDER_VARIABLE = "ORCHESTRA_SERVICE_ACCOUNT"
 
 # The names of the files in the folder.
 TOKEN = "token"
-AUTHORITIES = "ca.crt"
+CA_FILE = "ca.crt"
 NAMESPACE = "namespace"
 # This file is Orchestra's addition. It has the addresses of the API servers, separated by commas.
 SERVER = "server"

@@ -137,7 +137,7 @@ def find_credentials(
     found = credentials_of_context(_context_for(target, config, environment))
     folder = environment.get(service_account_files.FOLDER_VARIABLE)
     if folder and not any(found):
-        authorities = pod_file(service_account_files.AUTHORITIES, environment).encode()
+        authorities = pod_file(service_account_files.CA_FILE, environment).encode()
         found = Credentials(authorities, token_file=f"{folder}/{service_account_files.TOKEN}")
     names = ("CA_FILE", "CERT_FILE", "KEY_FILE", "TOKEN")
     return found.overridden(*(environment.get(f"ORCHESTRA_{name}", "") for name in names))

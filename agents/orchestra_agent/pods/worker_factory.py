@@ -24,6 +24,7 @@ def new_worker(
 ) -> "PodWorker":
     """Returns a worker that is not started yet.
 
+    `context` has the objects that all workers share, such as the settings and the container runtime.
     `machine` (the lifecycle state machine) and `ports` (the host ports) are the restored state of a pod that
     has run before. Both are None for a new pod.
     """

@@ -138,7 +138,7 @@ def _fill_container_status(container: core.ContainerStatus, uid: str, address: s
     elif state.HasField("terminated"):
         state.terminated.startedAt.seconds = state.terminated.finishedAt.seconds = seconds
         state.terminated.containerID = container.containerID
-    # Orchestra adds `ports` to Kubernetes' ContainerStatus. It lists where the container listens.
+    # Orchestra adds `ports` to Kubernetes' ContainerStatus. It has the host port of each containerPort.
     for port in container.ports:
         port.hostIP = address
 

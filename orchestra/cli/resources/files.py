@@ -18,7 +18,7 @@ _STRICT = ("strict", "true")
 _LENIENT = ("warn", "ignore", "false")
 _EXTENSIONS = (".json", ".yaml", ".yml")
 _URL_STARTS = ("http://", "https://")
-# One byte over the limit, so that load_documents() reports a manifest that is too large.
+# One byte over the size limit of a manifest file, so that load_documents() reports one that is too large.
 _READ_BYTES_MAX = BYTES_MAX + 1
 
 
@@ -152,6 +152,7 @@ def set_namespaces(objects: Sequence[ApiObject], namespace: str, is_from_flag: b
 
 def namespaces_first(objects: Sequence[ApiObject]) -> list[ApiObject]:
     """Sorts objects for creation: namespaces first, then the CRDs of the custom objects among them."""
+    # A custom kind's `resource` is PLURAL.GROUP, which is also the name of its CRD.
     used = {kind_of(obj).resource for obj in objects if not kind_of(obj).is_built_in}
 
     def is_used(obj: ApiObject) -> bool:

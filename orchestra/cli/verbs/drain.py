@@ -22,6 +22,7 @@ def _replacement_wait_seconds(session: Session) -> float | None:
     --timeout.
     """
     flags = session.options
+    # `options` has the value of every flag, and `given_flags` names those that are on the command line.
     if "wait-for-replacements" in session.given_flags:
         return None if flags.wait_for_replacements else 0
     return min(_REPLACEMENT_WAIT_SECONDS, flags.timeout / 2 or _REPLACEMENT_WAIT_SECONDS)
@@ -46,8 +47,10 @@ def _drain_options(session: Session) -> DrainOptions:
 
 
 async def _drain(session: Session) -> int:
+    # `changes.line` prints a line, and appends "(dry run)" to it in a dry run.
     changes = ChangePrinter(session)
     found = await find_nodes(session, "drain")
+    # If any of the nodes could not be read, the command fails before it changes anything.
     found.raise_failures()
     # All nodes are cordoned first, so that no pod moves to a node that is drained next.
     for node in found.objects:
@@ -83,6 +86,7 @@ COMMANDS = (
                 "How many seconds each pod gets to stop. A negative value means the pod's own setting.",
                 type="int",
                 default=-1,
+                # The value must fit in a signed integer of this size.
                 bits=64,
             ),
             Flag(

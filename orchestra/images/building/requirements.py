@@ -1,6 +1,7 @@
-"""Reads pip's requirements files, for `packages.py`.
+"""Reads pip's requirements files for `packages.py`, which installs Python packages into a container image.
 
-It finds the local files that they refer to, which are part of the cache key of an installation. It also
+It finds the local files that they refer to, which are part of the cache key of an installation. A file is
+represented there by its `fingerprint`, a value that changes whenever the file does. This module also
 re-encodes files that pip would misread, such as those that PowerShell has saved in UTF-16.
 """
 
@@ -50,17 +51,19 @@ def inputs_of(file: Path, start: Path, seen: set[Path]) -> Iterator[object]:
         if option in _INCLUDES and os.path.isfile(path):
             yield from inputs_of(path, start, seen)
         elif option in _LINKS and os.path.isdir(path):
-            # Only the fingerprint matters here, so the entries get "" as their path in an image.
+            # An entry describes a file to copy into an image. Only the fingerprint matters here, so the path
+            # in the image is "", and no file is ignored.
             found_there = entries_of(path, "", ignores=False)
             yield fingerprint([each for each in found_there if each.name.endswith((".whl", ".gz", ".zip"))])
         elif os.path.isfile(path):
+            # This builds the entry of a single file. Its executable bit makes no difference here.
             yield fingerprint([executable_entry("", path)])
 
 
 def for_pip(file: Path, workspace: BuildWorkspace, ancestors: frozenset[Path] = frozenset()) -> Path:
     """Returns a requirements file, or a UTF-8 copy if it or a file that it includes has another encoding.
 
-    `ancestors` are the files that include this file.
+    `ancestors` are the files that include this file. A copy is written to a temporary path of `workspace`.
 
     Raises: BuildError, OSError.
     """

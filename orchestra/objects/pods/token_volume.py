@@ -34,7 +34,7 @@ def _default_source() -> core.VolumeSource:
     token.expirationSeconds = 3607
     authorities = sources.add().configMap
     authorities.localObjectReference.name = ROOT_CA
-    authorities.items.add(key=service_account_files.AUTHORITIES, path=service_account_files.AUTHORITIES)
+    authorities.items.add(key=service_account_files.CA_FILE, path=service_account_files.CA_FILE)
     namespace = sources.add().downwardAPI.items.add(path=service_account_files.NAMESPACE).fieldRef
     namespace.apiVersion = "v1"
     namespace.fieldPath = "metadata.namespace"
@@ -82,7 +82,8 @@ def mount(spec: core.PodSpec, name: str) -> None:
 def encode_for_cache(spec: core.PodSpec) -> bytes:
     """Encodes a spec for use as a cache key, so that all pods of one template have equal bytes.
 
-    The token volume's random name is replaced by a fixed one. The result is valid if and only if the spec is.
+    The token volume's random name is replaced by a fixed one. The encoded spec passes validation if and only
+    if the original does, so the result of validation can be cached.
     """
     data: bytes = spec.SerializeToString(deterministic=True)
     volume = find_token_volume(spec)

@@ -134,6 +134,8 @@ def delete_stale_flows(endpoints: Mapping[NatFrontend, Collection[Address]]) -> 
     """Deletes each UDP flow that goes to one of these frontends, but not to one of its current endpoints.
 
     A UDP flow is never closed, so a client that keeps sending would otherwise stay with a dead endpoint.
+    The decorator runs this in the network namespace of the pod network, which is not the machine's own if the
+    agent runs without root.
     """
     ports = {frontend.port for frontend in endpoints}
     only_udp = _dump_filter(socket.IPPROTO_UDP)
@@ -149,7 +151,8 @@ def delete_stale_flows(endpoints: Mapping[NatFrontend, Collection[Address]]) -> 
 def _is_stale(flow: ConntrackEntry, endpoints: Mapping[NatFrontend, Collection[Address]]) -> bool:
     ip = ip_address(flow.original_destination.host)
     frontend = NatFrontend(ip, socket.IPPROTO_UDP, flow.original_destination.port)
-    # A hostPort at the wildcard address (0.0.0.0 or ::) applies to every address of this machine.
+    # A hostPort at the wildcard address (0.0.0.0 or ::) applies to every address that is assigned to this
+    # machine.
     wildcard = frontend._replace(ip=type(ip)(0))
     if frontend not in endpoints and wildcard in endpoints and is_assigned(flow.original_destination.host):
         frontend = wildcard

@@ -212,7 +212,7 @@ class PodTokens:
     def _write_automounted_files(self, identity: NodeIdentity, tls: Tls, token: bytes) -> None:
         """Writes the automounted token, the CA certificates, the namespace and the masters' addresses."""
         texts = {
-            service_account_files.AUTHORITIES: tls.authorities,
+            service_account_files.CA_FILE: tls.authorities,
             service_account_files.NAMESPACE: self._pod.metadata.namespace.encode(),
             service_account_files.SERVER: self._masters(identity.state.masters).encode(),
             service_account_files.TOKEN: token,

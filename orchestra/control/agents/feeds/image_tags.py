@@ -1,7 +1,7 @@
 """Sends every agent the digest of each tag in the image registry that is built into the masters.
 
 A node that has cached another image under the same tag then pulls it again, instead of running the older
-image. The control plane runs `TagFeed.run` while this master leads.
+image. `TagFeed.run` runs only on the master that is elected to run the controllers.
 
 `Rounds` keeps a table of the objects that every agent needs, and sends the table's changes in batches. An
 `Order` is the protobuf message of one update for an agent.
@@ -23,6 +23,7 @@ class TagFeed:
 
     async def run(self) -> None:
         """Watches the store until it is cancelled."""
+        # This yields the record of every existing tag, and then each change.
         async for key, record in image_records.follow(self._store, image_records.TAGS):
             if record is None:
                 # A deleted tag is not announced, so the update is empty. Nodes keep the image that they have

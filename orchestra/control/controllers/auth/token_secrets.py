@@ -112,7 +112,7 @@ class TokenSecretsReconciler:
         data = filled.data
         annotations[ACCOUNT_UID] = account.metadata.uid
         # This is the key `ca.crt`.
-        data[service_account_files.AUTHORITIES] = ca_pem
+        data[service_account_files.CA_FILE] = ca_pem
         data[service_account_files.NAMESPACE] = secret.metadata.namespace.encode()
         # The id of the key that signs new tokens. A token that another key has signed is replaced.
         key_id = await self._authority.token_key()

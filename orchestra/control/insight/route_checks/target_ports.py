@@ -1,9 +1,13 @@
 """Explains why a Service's port or its targetPort leads nowhere, and suggests a value that would work.
 
-This is part of the diagnosis of why a site is down, and `services.py` calls it. Each result is an
-`Observation`: sentences about the Service ("it") with the state BAD (requests fail) or BUSY (a warning),
-advice, and the RBAC permissions that a user needs to see them. `listing` returns the permission to list a
-kind. A pod's sockets are "shared" if the pod uses its node's network.
+This is part of the diagnosis of why an Ingress or a Gateway API route does not work, and `services.py` calls
+it. A "rule" is a rule of that Ingress or route. A pod is "probed" if its listening sockets have been read,
+and its sockets are "shared" if it uses its node's network.
+
+Each result is an `Observation`: sentences about the Service ("it") with the state BAD (requests fail) or BUSY
+(a warning), advice, and the RBAC permissions that a user needs to see them. A warning `is_minor` if it will
+probably go away by itself. `listing` returns the permission to list a kind, and `command` formats an
+`orchestra` command line.
 """
 
 import json
@@ -44,7 +48,7 @@ class ProbedEndpoint(NamedTuple):
 
     @property
     def is_starting(self) -> bool:
-        """Whether a container had only just started when the sockets were read."""
+        """Whether a container had run for less than GRACE_NS, its time to start listening, at the probe."""
         statuses = (*self.pod.status.containerStatuses, *self.pod.status.initContainerStatuses)
         started_ns = max((time_ns(each.state.running.startedAt) for each in statuses), default=0)
         return self.pod_sockets.time_ns < started_ns + GRACE_NS
@@ -153,6 +157,7 @@ def not_listening(
 
 
 def _declared_ports(pod: core.Pod, protocol: str) -> list[int]:
+    """Returns the containerPorts of the pod's regular containers and sidecars that have this protocol."""
     return [
         port.containerPort for port in long_running_ports(pod.spec) if (port.protocol or "TCP") == protocol
     ]

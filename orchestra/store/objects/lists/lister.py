@@ -4,7 +4,13 @@
 
 A `Filter` describes the objects to list. Its `everything` is true if its key range alone selects them, and
 its `scope` is the only namespace that can match, or "". Its `refine` is a further filter for the
-selectableFields of custom objects, or None. `store.unguarded` is the plain key-value store.
+selectableFields of custom objects, or None. Its `keys` returns the start and the end of the key range, its
+`check` rejects a field selector with unknown fields, and its `exact` returns the value that the selector
+requires of a field. A `BulkFilter` applies a Filter to many stored objects, and decodes almost none of them.
+
+A `ListPosition` is the content of a continue token: the list's key prefix, the next key, the revision, and
+the time of the first page. A token that expires by age is "aged" TOKEN_SECONDS after that time.
+`store.unguarded` is the plain key-value store.
 """
 
 import asyncio
@@ -95,6 +101,7 @@ class LazilyEncoded(Sequence[bytes]):
 
     def __iter__(self) -> Iterator[bytes]:
         kind = self._kind
+        # `with_revision` returns the stored bytes with metadata.resourceVersion set.
         return (with_revision(kind, kv.key, kv.value, kv.mod_revision) for kv in self._kvs)
 
 
@@ -207,7 +214,11 @@ class ObjectLister:
         return await self._read(object_filter, position, limit)
 
     async def _read(self, object_filter: Filter, position: ListPosition, limit: int) -> RawPage:
-        """Reads a page in chunks. An unlimited list is one read, because a local store returns references."""
+        """Reads a page in chunks.
+
+        A list without a limit is one read. That is cheap if the store is in this process, because such a
+        store returns its entries without copying them.
+        """
         if (page := await self._read_node(object_filter, position, limit)) is not None:
             return page
         taken: list[KeyValue] = []
@@ -240,7 +251,7 @@ class ObjectLister:
                 and len(taken) * 100 < len(result.kvs)
             ):
                 # Less than 1 % of the first chunk matched, so the page would need many chunks. Start again
-                # with a single read of all keys, because each read costs a round trip to the leader.
+                # with a single read of all keys, because each read costs a round trip to the Raft leader.
                 taken = []
                 revision = 0
                 size = 0
@@ -254,7 +265,7 @@ class ObjectLister:
         return NodeIndex(self._store)
 
     async def _read_node(self, object_filter: Filter, position: ListPosition, limit: int) -> RawPage | None:
-        """Reads the pods of one node through the node index.
+        """Reads the pods of one node through the NodeIndex, which maps each node to the keys of its pods.
 
         Returns None if the list is of anything else, needs several pages, or the index is not built yet.
         """
@@ -291,6 +302,7 @@ class ObjectLister:
         objects: list[ObjectT] = []
         for first in range(0, len(kvs), _STEP_OBJECTS):
             if first:
+                # This yields if long API responses have used up their time in this event loop iteration.
                 await yield_if_due(for_response=True)
             objects.extend(decode(kind, kv) for kv in kvs[first : first + _STEP_OBJECTS])
         return objects
@@ -318,5 +330,6 @@ async def wait_for_revision(store: GuardedStore, revision: int) -> None:
         f"Timeout: Too large resource version: {revision}, current: {newest}",
         violations=[Violation("", "Too large resource version", "ResourceVersionTooLarge")],
         retry_after_ms=1000,
+        # This tells the client that the request has had no effect.
         not_done=True,
     )

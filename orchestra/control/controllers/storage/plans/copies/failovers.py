@@ -9,9 +9,16 @@ the writes since the last replication, so it happens only if all of these hold:
 - The pod can run on the new node with all its claims. So the volume's whole *colocation group*, which is all
   volumes that share pods with it, goes to one node.
 
-A failover is a *task* in the volume's record of copies, which starts directly in the last stage:
-*installing*, in which the replica becomes the volume's data. During that stage the volume is *on hold*, so
-that no pod starts with it. A *chore* is clean-up that a node does later.
+A volume's *record* (`Copies`) is an annotation of the PersistentVolume that describes its replica and the
+running operation, called a *task*. A failover is a task that starts directly in the last stage: *installing*,
+in which the replica becomes the volume's data. During that stage the volume is *on hold* (the annotation
+HOLD), so that no pod starts with it.
+
+A node keeps a replica in the subfolder COPY_FOLDER of the volume's folder. A *chore* (`Cleanup`) is clean-up
+that a node does later: it deletes the folders in `remove`, or with `keep` saves outdated data as a snapshot.
+
+`VolumeObserved` is all that is known about one volume and the cluster at one moment. The planned step is a
+`Wait` (until a time or a change), a `Write` of a new record, or a `RunJob`, for which agents run commands.
 """
 
 from dataclasses import replace
@@ -88,7 +95,10 @@ def why_no_failover(observed: VolumeObserved) -> str:
 
 
 def _needs_failover(observed: VolumeObserved) -> bool:
-    """Whether the volume has waiting pods and none left on its node, and nothing else is handling that."""
+    """Whether the volume has waiting pods and none left on its node, and nothing else is handling that.
+
+    A hold without a task has been set by something other than this controller, and prevents a failover.
+    """
     task = observed.copies().task
     if (
         not observed.is_replicated
@@ -188,6 +198,7 @@ def _relocate_replica(observed: VolumeObserved, copies: Copies, node: str) -> Co
     if (chores, node) != (copies.chores, copies.replica_node):
         return Write(replace(copies, chores=chores, replica_node=node))
     commands = observed.copy_commands(copies.replica.node, COPY_FOLDER, node, COPY_FOLDER)
+    # The step is a Wait if one of the two nodes is disconnected, or during the back-off after a failure.
     return observed.run_or_wait(RunJob(_JOB, [commands], partial(_record_relocation, copies)))
 
 
