@@ -20,7 +20,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
 from orchestra.objects.kinds import ApiObject, api_version_of, kind_of
 from orchestra.objects.times import time_from_ns
-from orchestra.objects.traffic.drops import DROPPED
+from orchestra.objects.traffic.drops import POLICY_DROPPED_REASON
 from orchestra.pb import core
 from orchestra.store.objects import ObjectStore
 
@@ -41,7 +41,7 @@ BURST = 25
 REFILL_SECONDS = 300
 # Events with these reasons (packets dropped by a NetworkPolicy) may repeat for days. Each reason has its own
 # limit for each object, so that it does not crowd out the object's other events.
-REFILL_SECONDS_BY_REASON = {DROPPED: 10}
+REFILL_SECONDS_BY_REASON = {POLICY_DROPPED_REASON: 10}
 # The refill interval for a group of objects that share their limits (see `EventRecorder.rate_limit_group`).
 SHARED_REFILL_SECONDS = 30
 # Every pod has several Normal events with these reasons, so they also share one cluster-wide rate limit. It

@@ -16,7 +16,7 @@ from orchestra.base.log import get_logger
 from orchestra.images.oci import labels
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import parse_reference
-from orchestra.objects.nodes.images import SHARED_MAX, largest_images
+from orchestra.objects.nodes.images import SHARED_IMAGES_MAX, largest_images
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.images.contract import ImageFailure, is_pushed_folder
@@ -76,7 +76,7 @@ class ClusterImages(NodeImages):
                 for each in listed
             )
         )
-        shared = [each.id for each in listed if not parse_reference(each.id).host][:SHARED_MAX]
+        shared = [each.id for each in listed if not parse_reference(each.id).host][:SHARED_IMAGES_MAX]
         self._listen(address if shared and not self._is_closed else "")
         if self._server is not None:
             report.shared.extend(shared)

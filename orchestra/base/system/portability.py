@@ -20,7 +20,7 @@ IS_WINDOWS: Final = sys.platform == "win32"
 SYSTEM_NAME: Final = {"linux": "Linux", "darwin": "macOS", "win32": "Windows"}.get(sys.platform, sys.platform)
 # Without this flag of os.open, Windows translates line endings.
 O_BINARY: Final[int] = getattr(os, "O_BINARY", 0)
-STANDARD_INPUT: Final = "/dev/stdin"
+STANDARD_INPUT_PATH: Final = "/dev/stdin"
 
 # Messages for Windows' socket error codes, which `os.strerror` does not know. Source: winerror.h.
 _SOCKET_ERRORS: Final = {
@@ -134,7 +134,7 @@ def try_lock(descriptor: int, *, shared: bool = False) -> bool:
 
 def open_to_read(path: str | os.PathLike[str]) -> BufferedReader:
     """Opens a file for reading bytes. STANDARD_INPUT works on every system. Raises: OSError."""
-    if os.fspath(path).replace(os.sep, "/") == STANDARD_INPUT:
+    if os.fspath(path).replace(os.sep, "/") == STANDARD_INPUT_PATH:
         return open(0, "rb", closefd=False)
     return open(path, "rb")
 

@@ -8,7 +8,7 @@ the CA certificates that the client trusts.
 import os
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.base.system.portability import STANDARD_INPUT
+from orchestra.base.system.portability import STANDARD_INPUT_PATH
 from orchestra.cli.command import Command
 from orchestra.cli.config import with_context, with_credential_flags
 from orchestra.cli.flags import NO_HEADERS, OUTPUT, Flag
@@ -85,6 +85,7 @@ async def _set_context(session: Session) -> int:
     server = session.options.server if "server" in session.given_flags else None
     namespace = session.options.namespace if "namespace" in session.given_flags else None
     existed = name in config.contexts
+    # This adds or changes the context. None keeps a field's old value.
     config = with_context(config, name, server, namespace)
     context = config.contexts[name]
     credentials = with_credential_flags(credentials_of_context(context), session.options)
@@ -104,7 +105,7 @@ async def _import_contexts(session: Session) -> int:
     config = load_config()
     # `load_config` takes the path from this variable. An empty path would mean the default file, so it is
     # replaced by "/", which cannot be read.
-    file_config = load_config({"ORCHESTRA_CONFIG": STANDARD_INPUT if path == "-" else path or "/"})
+    file_config = load_config({"ORCHESTRA_CONFIG": STANDARD_INPUT_PATH if path == "-" else path or "/"})
     if not file_config.contexts:
         raise OrchestraError(
             f"{path}: does not exist, or has no context: name a file from `orchestra user create`"
@@ -146,8 +147,8 @@ async def _refresh_authorities(session: Session) -> int:
     context = config.contexts.get(name, Context())
     if not context.authorities:
         raise OrchestraError("the context has no authority to refresh: see `orchestra config get-contexts`")
-    # Flags and variables are ignored: the new CA certificates must come from a master that the context's
-    # own CA certificates verify.
+    # Credentials from flags and environment variables are ignored: the new CA certificates must come from a
+    # master that the context's own CA certificates verify. `client.authorities()` downloads them.
     session.credentials = credentials_of_context(context)
     _save_context(config, name, context._replace(authorities=await session.client.authorities()))
     session.print_line(f'Context "{name}" trusts the cluster\'s current authority.')

@@ -14,7 +14,7 @@ from typing import IO, cast
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.system.files import file_to_replace
-from orchestra.base.system.portability import STANDARD_INPUT
+from orchestra.base.system.portability import STANDARD_INPUT_PATH
 from orchestra.cli.command import Command
 from orchestra.cli.flags import REGISTRIES, Flag
 from orchestra.cli.printing.sizes import size_text
@@ -82,7 +82,7 @@ async def _load(session: Session) -> int:
 
     async with open_registry_access(session, session.warn) as registries:
         found = await read_archive(
-            Path(STANDARD_INPUT if file_name == "-" else file_name), registries.workspace
+            Path(STANDARD_INPUT_PATH if file_name == "-" else file_name), registries.workspace
         )
         named = [(parse_reference(name), image) for name, image in found if name]
         if not named:

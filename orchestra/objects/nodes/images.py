@@ -9,9 +9,9 @@ from typing import Final
 from orchestra.pb import core
 
 # The maximum number of images that a node offers for other nodes to download from it.
-SHARED_MAX: Final = 200
+SHARED_IMAGES_MAX: Final = 200
 # Longer image names are left out of reports.
-NAME_CHARS_MAX: Final = 700
+IMAGE_NAME_CHARS_MAX: Final = 700
 # The maximum number of images in Node.status.images, and of names for each image.
 _IMAGES_MAX: Final = 50
 _NAMES_MAX: Final = 5
@@ -25,7 +25,7 @@ def largest_images(images: Iterable[core.ContainerImage]) -> list[core.Container
     ordered = sorted(images, key=lambda each: (-each.sizeBytes, each.names[:1]))
     return [
         core.ContainerImage(
-            names=[name for name in each.names[:_NAMES_MAX] if len(name) <= NAME_CHARS_MAX],
+            names=[name for name in each.names[:_NAMES_MAX] if len(name) <= IMAGE_NAME_CHARS_MAX],
             sizeBytes=max(each.sizeBytes, 0),
         )
         for each in ordered[:_IMAGES_MAX]

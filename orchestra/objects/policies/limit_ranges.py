@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from orchestra.objects.kinds.families import ObjectWithSpec
 
 # The kinds to which LimitRanges apply.
-LIMITED = (POD, PERSISTENT_VOLUME_CLAIM)
+LIMITED_KINDS = (POD, PERSISTENT_VOLUME_CLAIM)
 # This annotation of a pod lists the defaults that LimitRanges have filled in.
 _ANNOTATION = "kubernetes.io/limit-ranger"
 _AMOUNTS = ("min", "max", "default", "defaultRequest", "maxLimitRequestRatio")

@@ -11,7 +11,7 @@ from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.objects.traffic.peers import DNS_PORT, Role, TrafficEndpoint
 
 # The reason of these Events. Their count is the number of dropped packets.
-DROPPED: Final = "PolicyDropped"
+POLICY_DROPPED_REASON: Final = "PolicyDropped"
 _NAMES_SHOWN: Final = 3
 _PROTOCOLS: Final = {1: "ICMP", 6: "TCP", 17: "UDP", 58: "ICMPv6", 132: "SCTP"}
 # Finds the direction (group 1) and the remote IP address (group 2) in a result of `drop_message`. It is

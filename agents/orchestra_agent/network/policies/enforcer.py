@@ -22,7 +22,7 @@ from orchestra.aio.waiting import first_of, in_thread
 from orchestra.base.log import get_logger
 from orchestra.linux import netlink
 from orchestra.objects.pods.network import POLICY_NOT_ENFORCED
-from orchestra.objects.traffic.drops import DROPPED, drop_message
+from orchestra.objects.traffic.drops import POLICY_DROPPED_REASON, drop_message
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.network.addressing.layout import NetworkLayout
@@ -405,7 +405,9 @@ class Enforcer:
                 if policies := pod_policies.isolating_names(drop.direction):
                     message = drop_message(*drop, policies)
                     # The Event names no container, and its count is the number of packets.
-                    self._record(entry.pod, RecordEvent("Warning", DROPPED, message, "", packets))
+                    self._record(
+                        entry.pod, RecordEvent("Warning", POLICY_DROPPED_REASON, message, "", packets)
+                    )
 
     async def _save_groups(self) -> None:
         while await self._has_unsaved_groups.wait():

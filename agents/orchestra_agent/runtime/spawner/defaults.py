@@ -14,28 +14,45 @@ if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner import protocol
     from orchestra_agent.runtime.spawner.config import ProcessConfig, SpawnerDecisions
 
+# `open` creates a pod's sandbox. A `leased` pod is killed when the node's lease expires, `host_names` shares
+# the node's UTS namespace, and `user_ids` is the file that records the pod's range of user ids.
 _OPEN: protocol.OpenOptions = {
     "hostname": "", "share_pids": False, "tmpfs": (), "limits": {}, "leased": False, "files": {},
     "host_names": False, "host_pids": False, "host_ipc": False, "sysctls": {}, "own_network": False,
     "user_ids": "",
 }  # fmt: skip
+# `start` starts a container. `scratch` is the directory for its writable layer, `agent` is the agent's
+# directory in /proc, and `beside` is a container whose PID namespace it joins. `base` says what its root file
+# system is made of ("node" is the host's files), and `shown` lists the host's paths for a root that has only
+# some of them.
 _START: protocol.StartOptions = {
     "cwd": "", "scratch": "", "limits": {}, "oom_score": 0, "stdin": False, "tty": False, "mounts": (),
     "agent": "", "beside": "", "base": "node", "layers": (), "shown": (), "image_volumes": (),
     "security": None,
 }  # fmt: skip
+# `execute` runs a command in a container. Only an interactive command has `streams`.
 _EXECUTE: protocol.ExecuteOptions = {"streams": None}
+# `stats` asks for resource usage.
 _STATS: protocol.StatsOptions = {"pod": ""}
+# `remember` stores a checkpoint of a pod's state, for the agent's next start. `settled` lists the containers
+# whose exits the checkpoint includes.
 _REMEMBER: protocol.RememberOptions = {"settled": ()}
+# A death notice is the gRPC call by which the spawner informs a master that the agent has died. `stays_s` is
+# how long that call is held open.
 _DEATH_NOTICE: protocol.DeathNoticeOptions = {"stays_s": 0.0, "tls": ()}
+# `list` asks for everything that a restarted agent takes over. `try_users` also tests user namespaces.
 _LIST: protocol.ListOptions = {"agent": "", "try_users": False}
-# The default keys of each operation that has any. "bequeath" is the released name of the operation that sets
-# the death notice: the call by which the spawner informs the master that the agent has died.
+# The default keys of each operation that has any. "bequeath" sets the death notice; released versions use
+# that name.
 _BY_OPERATION: dict[str, Mapping[str, object]] = {
     "open": _OPEN, "start": _START, "execute": _EXECUTE, "stats": _STATS, "remember": _REMEMBER,
     "bequeath": _DEATH_NOTICE, "list": _LIST,
 }  # fmt: skip
 
+# `named_groups` adds the user's groups from /etc/group, and `keeps_groups` keeps the agent's. `unmasked`
+# leaves all of /proc and /sys visible, and `confined` hides the host's files. `of_image` means that the
+# container runs an image, and `hides_accounts` that a volume covers the image's /etc/passwd or /etc/group.
+# `is_ambient` makes the capabilities ambient, and `is_batch` selects the scheduling policy SCHED_BATCH.
 _SECURITY: protocol.SecuritySettings = {
     "user": None, "group": None, "groups": (), "named_groups": False, "capabilities": 0, "privileged": False,
     "new_privileges": False, "read_only": False, "unmasked": False, "seccomp": "", "devices": (),
@@ -43,6 +60,9 @@ _SECURITY: protocol.SecuritySettings = {
     "hides_accounts": False, "is_ambient": False, "is_batch": False,
 }  # fmt: skip
 # The keys of a process's configuration that the spawner sets itself, and that are in no request.
+# `cgroup_view` is what to mount at /sys/fs/cgroup, and `spawner_proc` is the spawner's directory in /proc.
+# With `own_terminal` the child process creates its terminal itself. `hand_over_fd` is the socket through
+# which a child that only builds a root file system passes on its mount namespace.
 _DECISIONS: SpawnerDecisions = {
     "seccomp_filter": b"", "cgroup_view": ((), False), "cgroup_files": (), "cgroup": "",
     "cgroup_namespace_fd": -1, "no_devices_in_volumes": False, "spawner_proc": "", "own_terminal": False,

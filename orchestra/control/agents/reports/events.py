@@ -1,11 +1,14 @@
-"""Records the Kubernetes Events that agents report in their sessions. `inbox.Inbox` calls it."""
+"""Records the Kubernetes Events that the nodes' agents send to a master.
+
+`inbox.Inbox`, which handles the agents' reports, calls it.
+"""
 
 from collections.abc import Callable
 from typing import Final
 
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE, POD, SERVICE, ApiObject, kind_for
-from orchestra.objects.traffic.drops import DROPPED, with_peer_name
+from orchestra.objects.traffic.drops import POLICY_DROPPED_REASON, with_peer_name
 from orchestra.objects.traffic.peers import TrafficEndpoint
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
@@ -53,7 +56,9 @@ def record_events(
         subject.metadata.uid = node_uid if kind is NODE else involved.uid
         is_warning = event.type == "Warning"
         message = (
-            with_peer_name(event.message, owner_of_address) if event.reason == DROPPED else event.message
+            with_peer_name(event.message, owner_of_address)
+            if event.reason == POLICY_DROPPED_REASON
+            else event.message
         )
         times = max(1, event.series.count)
         recorder.record(

@@ -1,7 +1,8 @@
 """Tracks which nodes can serve which images of the masters' registry, so that nodes can pull from each other.
 
-The table lives only in the leader's memory. The reports of connected agents fill it, and the FindImage call
-reads it. An image is identified as REPOSITORY@DIGEST.
+The table lives only in the memory of the leader, the master to which all agents connect. Their reports fill
+it, and the gRPC call FindImage reads it for a node that wants to pull an image. An image is identified as
+REPOSITORY@DIGEST.
 """
 
 import ipaddress
@@ -10,19 +11,19 @@ from typing import Final
 
 from orchestra.base.addresses import host_port
 from orchestra.base.lazy_patterns import lazy_pattern
-from orchestra.objects.nodes.images import NAME_CHARS_MAX, SHARED_MAX
+from orchestra.objects.nodes.images import IMAGE_NAME_CHARS_MAX, SHARED_IMAGES_MAX
 from orchestra.pb import agent_v1_pb2 as agent
 
 # How many nodes are returned for one image.
 _PEERS: Final = 3
-# The random path prefix under which a node serves its layers.
+# The random path prefix under which a node serves its layers. The pattern is compiled at its first use.
 _SECRET: Final = lazy_pattern(r"[0-9a-f]{32}")
 
 
 class ImagePeers:
     """The nodes that offer each image, with the URLs at which they serve it.
 
-    It keeps at most SHARED_MAX images for each node.
+    It keeps at most SHARED_IMAGES_MAX images for each node.
     """
 
     def __init__(self, rng: random.Random) -> None:
@@ -36,7 +37,9 @@ class ImagePeers:
         """Records the images that a node serves, in place of those that it reported before."""
         self.forget(node)
         if url := _url(report):
-            self._shared[node] = {each for each in report.shared[:SHARED_MAX] if len(each) <= NAME_CHARS_MAX}
+            self._shared[node] = {
+                each for each in report.shared[:SHARED_IMAGES_MAX] if len(each) <= IMAGE_NAME_CHARS_MAX
+            }
             for image in self._shared[node]:
                 self._urls.setdefault(image, {})[node] = url
 

@@ -22,7 +22,8 @@ from orchestra.pb import agent_v1_pb2 as agent
 SURVEY_TIMEOUT_SECONDS: Final = 8.0
 # A survey takes no further workload once it has this many Services.
 SERVICES_MAX: Final = 200
-# The pause after a survey, per node. It limits the leading master to a few hundred queries a second.
+# The pause after a survey, per node. It limits the master that runs the controllers to a few hundred queries
+# a second.
 PAUSE_SECONDS_PER_NODE: Final = 0.002
 
 
@@ -108,11 +109,13 @@ class IdleSurveys:
         message = agent.MasterMessage(idle_query=agent.IdleQuery(id=survey.id, services=services))
         unsent = dict(outboxes)
         with suppress(TimeoutError):
-            # `delay_ms` is how much longer an update may take to be sent because the cluster is large.
+            # In a large cluster, changes of Services and endpoints are sent to the agents at a limited rate.
+            # `delay_ms` is the time that this can add until the last agent has them.
             async with asyncio.timeout(SURVEY_TIMEOUT_SECONDS + self._service_use.delay_ms() / 1000):
-                # Each agent first has to apply all pending updates, which may withdraw the workload's
+                # Each agent first has to apply all those changes, which may withdraw the workload's
                 # endpoints. Otherwise a connection could still reach a pod after the agent has reported it
-                # idle.
+                # idle. `applied()` returns an awaitable that completes when the agent has done so.
+                # `iterate_time_sliced` lets other tasks run during a long loop.
                 waits = {
                     node: outbox.applied() async for node, outbox in iterate_time_sliced(outboxes.items())
                 }

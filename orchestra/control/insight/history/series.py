@@ -24,7 +24,7 @@ OTHER_SERIES_MAX: Final = 10_000
 _ENDED_SECONDS: Final = 2 * STEP_SECONDS
 
 # The time, the four measurements as half-precision floats, and the restarts. In the units below, the floats
-# reach 65,504 cores, 4 PiB and 64 GiB/s, and are exact to a thousandth above 4 MiB and 64 bytes/s.
+# reach 65,504 cores, 4 PiB and 64 GiB/s. Their relative error is below 0.1 % above 4 MiB and 64 bytes/s.
 _PACKED: Final = Struct("<I4eH")
 _UNITS: Final = (1, 1 << 36, 1 << 20, 1 << 20)
 _HALF_MAX: Final = 65504.0
@@ -121,7 +121,7 @@ class UsageSeries:
         return self._time(len(self) - 1) if self._packed else 0
 
     def add(self, packed: bytes) -> None:
-        """Appends packed samples. Any that are not newer than the last are dropped, so copies may overlap."""
+        """Appends packed samples. It drops any that are not newer than the last, so repeats do no harm."""
         for at in range(0, len(packed) - _SIZE + 1, _SIZE):
             if int.from_bytes(packed[at : at + 4], "little") > self.newest:
                 self._packed += packed[at : at + _SIZE]

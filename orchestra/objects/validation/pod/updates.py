@@ -34,6 +34,7 @@ def validate_pod_update(errors: FieldErrors, new: core.Pod, old: core.Pod) -> No
     """
     _validate_fencing_annotation(errors, new, old)
     if new.metadata.annotations != old.metadata.annotations:
+        # This forbids changes to the annotations for mirror pods and AppArmor.
         validate_annotations_update(errors.lenient, new.metadata.annotations, old.metadata.annotations)
     if new.spec == old.spec:
         return
@@ -105,6 +106,8 @@ def _validate_fencing_annotation(errors: FieldErrors, new: core.Pod, old: core.P
     """Forbids changing the annotation that keeps a StatefulSet's pod from running twice (see `fencing.py`).
 
     The node's agent reads it only when the pod starts, and the masters must act on the same value.
+    `is_fenced` is true if the annotation is in effect, so that the pod is not replaced while it may still be
+    running. POD_NAME_LABEL is a label that a StatefulSet puts on each of its pods.
     """
     is_changed = new.metadata.annotations.get(AT_MOST_ONE) != old.metadata.annotations.get(AT_MOST_ONE)
     if is_changed and is_fenced(old) and POD_NAME_LABEL in old.metadata.labels:
@@ -157,7 +160,8 @@ def _revert_images(errors: FieldErrors, reverted: core.PodSpec, old: core.PodSpe
 def _validate_tolerations_kept(errors: FieldErrors, new: core.PodSpec, old: core.PodSpec) -> None:
     """Checks that no toleration is removed or changed, except for its tolerationSeconds."""
     new_tolerations = {(each.key, each.operator, each.value, each.effect) for each in new.tolerations}
-    # An empty operator means Equal. Kubernetes still rejects a change between the two, but 0.4.0 did not.
+    # An empty operator means Equal. Kubernetes still rejects a change between the two, but Orchestra 0.4.0
+    # accepted it, so that error is only lenient.
     normalized = {
         (key, operator or "Equal", value, effect) for key, operator, value, effect in new_tolerations
     }

@@ -3,7 +3,8 @@
 The spawner, which is the node's container runtime, calls these functions from `rootfs.py`. `upper` is the
 directory for the container's writable layer. `node` has what the spawner has prepared once for all
 containers: `image_options` are the mount options for an overlay of an image, or "" if overlayfs cannot be
-used, and `mount_points_layer` supplies the mount points that an image may lack.
+used, and `mount_points_layer` supplies the mount points that an image may lack. In the calls of `mount`,
+"orchestra" is only the source that /proc/mounts shows.
 """
 
 from __future__ import annotations
@@ -26,7 +27,8 @@ from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.linux.devices import mount_dev
 from orchestra_agent.runtime.spawner.linux.syscalls import MS_NODEV, MS_NOSUID
 
-# A container that runs a program of the node can have an image too, of which only this directory is mounted.
+# Instead of an image's program, a container can run one that is installed on the host, with the host's files
+# as its root. It can have an image too, of which only this directory is mounted.
 _APP = "/app"
 
 
@@ -54,6 +56,7 @@ def mount_empty(node: NodeRootfs, pod_layer: str, upper: str) -> None:
         mount_overlay(root, [pod_layer, node.image_layer], upper, node.image_options)
     else:
         _mount_without_overlay(root, ())
+    # `has_node_layer` is false if the spawner lacked the privileges to prepare the device files in advance.
     if not node.image_options or not node.has_node_layer:
         mount_dev(root)
 
@@ -70,6 +73,7 @@ def _make_directory(path: str) -> None:
 def _mount_without_overlay(root: str, layers: Sequence[str]) -> None:
     """Mounts the image read-only, with writable copies of its /tmp and /run."""
     if layers:
+        # This mounts a tmpfs at `root`, and makes each entry of the layer appear in it read-only.
         volume_mounts.mirror_read_only(layers[0], root)
     else:
         syscalls.mount("orchestra", root, "tmpfs", MS_NOSUID | MS_NODEV, "mode=755,size=16m")
@@ -122,7 +126,10 @@ def _copy_data(source: int, target: int) -> None:
 
 
 def mount_app(node: NodeRootfs, layers: Sequence[str], upper: str, read_only: bool) -> MountSpec:
-    """Returns an image's /app as a volume, for a container on the node's files. Raises: OSError."""
+    """Returns an image's /app as a volume, for a container whose root is the host's files.
+
+    The result's `volume` is the directory that symlinks in its `source` must not leave. Raises: OSError.
+    """
     if not node.image_options:
         return MountSpec(source=layers[0] + _APP, target=_APP, read_only=True, volume=layers[0])
     root = f"{node.directory}/app"

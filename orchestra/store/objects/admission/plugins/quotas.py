@@ -2,7 +2,8 @@
 
 `LimitRanger` is an ordinary admission plugin. `Quotas` is called by `writes/commit.py`: a write adds its
 usage to each quota's status in its own transaction (as a "reservation"), which fails if a quota has changed
-since it was read. `run_pure_for_kind` calls a function, in a thread if its second argument is true.
+since it was read. `run_pure_for_kind` calls a function that has no side effects, in a thread if its second
+argument is true. Built-in kinds and custom kinds have separate queues for that.
 
 A write first assumes that its namespace has no quota, and its transaction checks that. Only after that check
 has failed are the namespace's quotas read. So writes in a namespace without quotas need no extra read.
@@ -39,9 +40,12 @@ _VIOLATIONS_SHOWN: Final = 100
 
 
 class LimitRanger(LookupPlugin[ObjectWithSpec]):
-    """Applies a LimitRange's defaults to new pods, and enforces its limits on pods and volume claims."""
+    """Applies a LimitRange's defaults to new pods, and enforces its limits on pods and volume claims.
 
-    kinds = limit_ranges.LIMITED
+    The base class provides `_lookups`, a cache through which a plugin reads other objects.
+    """
+
+    kinds = limit_ranges.LIMITED_KINDS
     operations = (CREATE, UPDATE)
     subresources = _USAGE_SUBRESOURCES
 
@@ -71,6 +75,7 @@ def _is_long(request: Request[ObjectWithSpec], ranges: Sequence[core.LimitRange]
             f"its containers and the amounts of the namespace's LimitRanges make {count} pairs, and at most "
             f"{COMBINATIONS_MAX} are allowed: use fewer of either",
         )
+    # `is_large` means that the new or the old object has so many bytes that it needs a thread anyway.
     return count > _FEW_COMBINATIONS or request.is_large
 
 
@@ -97,6 +102,7 @@ class Quotas:
         kind = request.kind
         if request.operation is CREATE:
             return kind.namespaced and kind is not EVENT
+        # USAGE_FUNCTIONS has the kinds whose usage depends on their spec; other objects are only counted.
         # `removes` means that the write deletes the object. `existing` is `old`, asserted not to be None.
         return (
             request.subresource in _USAGE_SUBRESOURCES
@@ -125,6 +131,7 @@ class Quotas:
         # A dry run has no transaction that would check the assumption that there is no quota.
         if namespace not in self._locks and not request.dry_run:
             return _without_quota(namespace)
+        # `no_new_quotas` is a transaction condition that holds until a quota here is created or changed.
         found, no_new_quotas = await self._lister.current(Filter(RESOURCE_QUOTA, namespace))
         if not found:
             self._locks.pop(namespace, None)
@@ -154,6 +161,7 @@ class Quotas:
                 existing = [each for each in existing if each.metadata.name != new.metadata.name]
             used |= quotas.total(quota, kind, existing, now_ns)
             _forbid(request, quotas.why_exceeded(quota, used, growth))
+        # This reservation stores the updated quota in the write's transaction.
         return rewrite_reservation(
             quotas.with_usage(quota, used | {name: used[name] + growth[name] for name in growth})
         )
