@@ -2,10 +2,14 @@
 
 `master_handler.py` calls `UpdateHandler` with each batch. In `agent_v1.proto`, an `Order` is one changed or
 removed object, and `Orders` is a batch of them. Each session (the agent's stream to the master) begins with a
-snapshot of all objects that the node needs, which ends with the batch marked `synced`.
+snapshot of all objects that the node needs, which ends with the batch marked `synced`. A pod is "unlisted" if
+it is on the node, but the master no longer has it.
 
 Each pod on the node has a worker, an actor in the `PodRegistry` that runs the pod's state machine. `tell`
-sends it a message.
+sends it a message. `worker.state` is that machine's state, whose `plan.grace_ns` is the pod's termination
+grace period. The `WorkerContext` has what all workers share, such as the node's volumes and its `configs`
+(ConfigMaps and Secrets). In the `NodeNetwork`, `catalog` has the Services and EndpointSlices, `topology` the
+address ranges of the cluster and its nodes, `policies` the NetworkPolicies, and `pods.pool` the pod IPs.
 
 After the cluster's store was restored from a backup, the master's objects are out of date. For a grace
 period, `RestoreGracePeriod` then keeps old EndpointSlices and the unlisted pods behind them, and defers the
@@ -73,7 +77,8 @@ class UpdateHandler:
         # By uid: pods from the node's disk that no longer run, as after a reboot. They are kept until a
         # master has listed the node's pods.
         self._stored: dict[str, core.Pod] = {}
-        # The termination reason to record for containers that a pod's last status shows as running.
+        # The termination reason to record for containers that a pod's last status shows as running. The
+        # default says that they were killed along with the spawner, the parent process of all containers.
         self._unknown_exit = SPAWNER_LOST
         self._restore_grace = RestoreGracePeriod(network.catalog, context.volumes)
         # Set when the agent shuts down, so that no more pods start.
@@ -97,7 +102,7 @@ class UpdateHandler:
         return self._stored.get(uid)
 
     def start_static(self, pod: core.Pod) -> None:
-        """Starts a static pod, which comes from a manifest file or from the ingress proxy."""
+        """Starts a static pod, which comes from a manifest file or runs the node's HAProxy for Ingresses."""
         if not self.closed:
             self._start(pod)
 
@@ -167,6 +172,7 @@ class UpdateHandler:
         """Prepares for the initial snapshot of a new session."""
         self._restore_grace.deferred.clear()
         self._initial = _InitialSnapshot()
+        # `start_list` tells each of these caches that a complete list of its objects follows.
         self._context.configs.start_list()
         self._context.volumes.start_list()
         self._network.topology.start_list()
@@ -175,6 +181,8 @@ class UpdateHandler:
     async def handle(self, orders: wire.Orders) -> asyncio.Task[None] | None:
         """Applies one batch. Returns a task that ends when changed Services are in effect, or None."""
         needs_network_sync = False
+        # In a large cluster, the master needs this much extra time to take a deleted pod out of its Services
+        # on all nodes.
         self._context.drain_delay_ns = orders.drain_delay_ms * NS_PER_MS
         # Volumes, ConfigMaps and Secrets come first, because pods refer to them.
         self._context.volumes.handle(orders)
@@ -184,6 +192,7 @@ class UpdateHandler:
             self._context.configs.end_list()
         for order in orders.orders:
             match order.object.WhichOneof("object"):
+                # The cluster's store was restored from a backup, `age_ms` ago.
                 case "restored":
                     self._restore_grace.begin(order.object.restored.age_ms / 1000)
                 # The master omits the pods from its snapshot, because it knows that the node's are current.

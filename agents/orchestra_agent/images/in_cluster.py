@@ -5,6 +5,10 @@ host. `ClusterImages` reports the node's images to the masters, shares the layer
 with other nodes (peers), and notices when a tag in that registry moves to another image.
 
 A *pushed folder* is an image of that registry that has no base image, and runs on the node's own files.
+
+The base class `NodeImages` provides `_layout` (the image store's folders), `_puller` (the child process that
+downloads images), `_pulls` (the pulls in progress), `_find` (the local record for an image name) and
+`_masters` (their addresses and the node's TLS files). It calls `peers` to find other sources of layers.
 """
 
 import asyncio
@@ -70,6 +74,8 @@ class ClusterImages(NodeImages):
         contains that server's port. The server runs only while the node has images of the masters' registry.
         """
         listed = sorted(self.list_images(), key=lambda each: -each.used_ns)
+        # `largest` becomes Node.status.images. `shared` has the images that peers may download, at most
+        # SHARED_MAX of the most recently used.
         report = wire.ImageReport(
             largest=largest_images(
                 core.ContainerImage(names=[each.id, *each.names], sizeBytes=each.size_bytes)
@@ -82,6 +88,7 @@ class ClusterImages(NodeImages):
             report.shared.extend(shared)
             report.address = address
             report.port = self._server.port
+            # A random path segment that peers must include in their URLs.
             report.secret = self._server.secret
             report.tls = self._identity.tls is not None
         return report
@@ -149,6 +156,7 @@ class ClusterImages(NodeImages):
 
     async def _find_peers(self, image_id: str) -> Sequence[str]:
         """Asks the master for the base URLs of other nodes that serve the layers of an image."""
+        # The gRPC stub is None while the agent has no connection to a master.
         if self._session.stub is None:
             return ()
         try:

@@ -20,6 +20,7 @@ def _event_row(event: core.Event, now_ns: int, with_namespace: bool) -> list[str
     """Returns the table cells of one event."""
     involved = event.involvedObject
     row = [
+        # The event's age, such as `5s`, or `5s (x3 over 2m)` if it has occurred several times.
         event_interval(event, now_ns),
         event.type,
         event.reason,
@@ -35,6 +36,7 @@ async def _field_selector_for(session: Session, target: str) -> str:
         return ""
     if target.count("/") != 1:
         raise UsageError("--for must be in resource/name form")
+    # This parses TYPE/NAME into a kind and a name. It asks the server for custom kinds if TYPE may be one.
     kind, name = (await select_with_custom_kinds(session, [target])).targets[0]
     return f"involvedObject.kind={kind.kind},involvedObject.name={name}"
 

@@ -1,10 +1,15 @@
 """Applies admission to a pod that does not exist yet, so that `orchestra why` can simulate its scheduling.
 
-Admission changes where a pod fits: it adds default requests, tolerations and a priority. Where possible, this
-module asks the API for a dry run. Otherwise it applies the built-in admission plugins locally. A *draft* is
-such a pod, built from a template or a manifest. The *manifests* are the objects of `why -f`, not applied yet.
+`orchestra why` explains an object's state, or with -f predicts what applying files would do. Admission
+changes
+where a pod fits: it adds default requests, tolerations and a priority. Where possible, this module asks the
+API for a dry run. Otherwise it applies the built-in admission plugins locally. A *draft* is such a pod, built
+from a template or a manifest. The *manifests* are the objects of `why -f`, not applied yet.
 
-The `ClusterReader` lists objects with the user's permissions, and its `note` adds a caveat to the answer.
+The `ClusterReader` lists objects with the user's permissions: `stored` returns those in the cluster, and
+`with_manifests` adds the manifests that are new. Its `note` adds a caveat to the answer. `prepare_create`
+returns an object as a create would store it: with a name and a uid, and without fields that only the server
+may set. A kind's `message` is its protobuf class.
 """
 
 from typing import Final
@@ -66,7 +71,8 @@ async def admit_draft(reader: ClusterReader, draft: core.Pod, *, may_write: bool
             elif isinstance(error, NotFound):
                 reader.note(_NO_DRY_RUN.format(error.message))
             elif "exceeded quota" not in error.message:
-                # A full quota is ignored here. The simulation checks quotas after it has removed old pods.
+                # A full quota is ignored here. The scheduling simulation checks quotas itself, after it has
+                # removed the pods that the drafts replace.
                 refusal = error.message.split(" is forbidden: ", 1)[-1]
     try:
         await _admit_locally(reader, pod)

@@ -3,7 +3,10 @@
 An Ingress routes HTTP requests from outside the cluster to Services. The base class in `strategy.py`
 documents each attribute and hook of a strategy.
 
-Syntax checks return an error message, or None if the text is valid.
+Syntax checks (`names.*` and `*_problem`) return an error message, or None if the text is valid. `with_paths`
+yields each item of a list with its field path, such as `spec.rules[0]`. `ingressRuleValue` is the embedded Go
+struct that holds a rule's `http`; JSON does not show it. CLASS_ANNOTATION is `kubernetes.io/ingress.class`,
+and SERVICE_NAME is the label `kubernetes.io/service-name` of EndpointSlices.
 """
 
 from collections.abc import Iterator, Sequence
@@ -39,6 +42,7 @@ class IngressStrategy(Strategy[networking.Ingress]):
     """The strategy for Ingresses."""
 
     columns = ("NAME", "CLASS", "HOSTS", "ADDRESS", "PORTS", "AGE")
+    # The field descriptions for `explain` and OpenAPI.
     docs = TRAFFIC_DOCS
 
     def validate(self, errors: FieldErrors, obj: networking.Ingress) -> None:
@@ -124,6 +128,7 @@ class IngressStrategy(Strategy[networking.Ingress]):
         ]
 
     def related_queries(self, obj: networking.Ingress) -> list[RelatedQuery]:
+        """Returns the list requests whose results `describe` gets as `related`."""
         namespace = obj.metadata.namespace
         paths = (path for rule in obj.spec.rules for path in rule.ingressRuleValue.http.paths)
         backends = (obj.spec.defaultBackend, *(path.backend for path in paths))
@@ -164,6 +169,7 @@ class _Backends:
     """Formats the backends of an Ingress with their endpoints, from Services and EndpointSlices."""
 
     def __init__(self, related: Sequence[ApiObject]) -> None:
+        # A kind's `message` is its protobuf class.
         self._services = {each.metadata.name: each for each in related if isinstance(each, SERVICE.message)}
         # By the name of their Service.
         self._slices: dict[str, list[discovery.EndpointSlice]] = {}

@@ -2,8 +2,15 @@
 
 The file holds the keyring: the private keys of the cluster's certificate authorities (CAs), and the keys that
 sign tokens and encrypt Secrets. The backup itself holds the Trust record, which has the CAs' certificates and
-the keyring's version. An open cluster, which enforces no access control, has neither. The `snapshot` commands
-and the masters' trial restores of backups call this module. All functions do blocking I/O.
+the keyring's version. An open cluster, which enforces no access control, has neither.
+
+A key file is a `MasterKeys` message. A master's own key file is in its data directory under the name NAME
+("master.keys"), and also has that master's private key and a copy of the Trust record. `export_keyring`
+copies a keyring and adds the list of CAs from a Trust record. `trust.encrypted` names the resources that are
+encrypted besides Secrets.
+
+The `orchestra snapshot` commands call this module, and so do masters when they test a backup by restoring it.
+All functions do blocking I/O.
 """
 
 from pathlib import Path
@@ -47,6 +54,7 @@ def read_keyring(data_dir: Path) -> pb.Keyring:
 
 def prefixes_needing_keyring(trust: pb.Trust) -> tuple[bytes, ...]:
     """Returns the prefixes of the store keys in a backup whose values are useless without the keyring."""
+    # CREDENTIALS is the prefix of the records of users' and nodes' credentials, and of join tokens.
     return (*encrypted_resources.prefixes(trust), store_layout.TRUST, store_layout.CREDENTIALS)
 
 

@@ -1,8 +1,11 @@
-"""Decides which objects each agent is sent, and when.
+"""Decides which objects each agent (the node daemon, like the kubelet) is sent, and when.
 
-A *feed* watches informers or other state of the leader, and puts updates into the outboxes of the agents that
-need them. Start with `dispatcher`, the main feed: it sends pods, Services and EndpointSlices, and drives the
-feeds for the objects that must reach a node before its pod (`config`, `policies`, `volumes`). `drains` and
-`drain_notifier` decide when a terminating pod may be stopped. `receipts` avoids sending unchanged pods again
-after a change of leader.
+This runs on the leader, the control plane server that runs the controllers. A *feed* watches informers or
+other state of the leader, and puts updates into the send queues of the agents that need them.
+
+Start with `dispatcher`, the main feed: it sends pods, Services and EndpointSlices. It also drives the feeds
+for the objects that must reach a node before its pod: `config` (ConfigMaps and Secrets), `policies`
+(NetworkPolicies) and `volumes`. `drains` and `drain_notifier` let a terminating pod stop once no node routes
+new connections to it. `receipts` computes a digest of each node's pods, by which a new leader avoids sending
+unchanged pods again.
 """

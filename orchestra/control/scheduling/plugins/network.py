@@ -1,7 +1,8 @@
 """The scheduler's filter plugins for pods that need a network namespace, or NetworkPolicy enforcement.
 
 Unlike in Kubernetes, a node may have no pod network, so that its pods share the host's network, or it may be
-unable to enforce policies. A PodShape has the fields of a pod that affect scheduling.
+unable to enforce NetworkPolicies. A PodShape has the fields of a pod that affect scheduling, and a NodeView
+is the scheduler's record of one node.
 """
 
 from orchestra.control.scheduling.model.nodes import NodeView
@@ -9,10 +10,14 @@ from orchestra.control.scheduling.model.pod_shape import PodShape
 
 
 class NodePodNetwork:
-    """Keeps a pod with net.* sysctls, or under Pod Security, off nodes without a pod network."""
+    """Keeps a pod off nodes without a pod network, if it must not fall back to the host's network.
+
+    That applies to a pod with net.* sysctls, and to one whose namespace enforces a Pod Security level.
+    """
 
     def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
         """Returns a reason if the pod needs a pod network and the node has none."""
+        # `needs_pod_network` is the reason as text, such as "net.* sysctls", or "" if there is none.
         if shape.needs_pod_network and not node.has_pod_network:
             return f"node(s) had no pod network for {shape.needs_pod_network}"
         return None
@@ -23,6 +28,7 @@ class NodePolicies:
 
     def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
         """Returns a reason if a policy would not be enforced. It includes the cause that the node reports."""
+        # `shape.policy` is the name of a NetworkPolicy that selects the pod, or "".
         if shape.policy and node.why_no_policies:
             return f'node(s) could not enforce NetworkPolicy "{shape.policy}" ({node.why_no_policies[:200]})'
         return None

@@ -1,7 +1,9 @@
-"""Listening sockets of node ports.
+"""Keeps the listening sockets of NodePort Services open while the agent restarts.
 
-The spawner, a process that outlives the agent, holds them. So clients that connect while the agent restarts
-wait for the new agent instead of being refused. `sockets` is the spawner's table of file descriptors.
+Where nftables rules cannot serve a node port, the agent accepts and forwards its connections itself. The
+spawner, the parent process of the node's containers, outlives the agent and holds these sockets. So clients
+that connect during a restart wait for the new agent instead of being refused. `sockets` is the spawner's
+table of file descriptors.
 """
 
 from __future__ import annotations
