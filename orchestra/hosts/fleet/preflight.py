@@ -1,10 +1,14 @@
 """The preflight checks of `orchestra fleet up`, which examine hosts over SSH before anything is installed.
 
-This module collects each host's facts, and tests the ports between the hosts with real packets. Most of the
-evaluation is in `orchestra.hosts.doctor`, which `orchestra doctor` uses too. The results are "findings": a
-problem with its remedy. A host's "roles" are "master" (control plane) and "agent" (node). The "inventory" is
-the user's file that lists the hosts. A `MachinePurpose` has a host's roles and their flags, and so determines
-the ports and folders that the host needs.
+`fleet up` installs a cluster on a set of hosts. This module collects each host's facts, and tests the ports
+between the hosts with real packets. Most of the evaluation is in `orchestra.hosts.doctor`, which `orchestra
+doctor` uses too. The results are "findings": a problem with its remedy. A host's "roles" are "master"
+(control plane) and "agent" (node). The "inventory" is the user's file that lists the hosts. A
+`MachinePurpose` has a host's roles and their flags, and so determines the ports and folders that it needs.
+
+A "path" (`ProbePath`) is one connection to test: from a `source` host to a `port` of a `target` host. A
+`RolePort` is the protocol and number of a port on which a role listens. The masters reach each other at
+`peer_port`, and the pod network uses the UDP port VXLAN_PORT.
 """
 
 import asyncio
@@ -97,6 +101,7 @@ def installation_findings(host: ExaminedHost) -> Iterator[Finding]:
         remedy = "give it a `name` in the inventory, of lower-case letters, digits and hyphens"
         yield Finding(f'"{host.name}" cannot be the name of a node', remedy, is_fatal=True)
     facts = host.facts
+    # `user_arch` is the architecture of the host's programs, which may be 32-bit on a 64-bit kernel.
     if facts.python_version < OLDEST_PYTHON and not can_download_python(
         facts.user_arch, facts.libc, facts.libc_version
     ):
@@ -209,7 +214,8 @@ class _PortTest:
         if not (has_python or candidate.installed):
             self._untested[index] = "the test needs Python on the host"
             return None
-        # A host without a Python of its own uses that of the installed release of Orchestra.
+        # A host without a Python of its own uses that of the installed release of Orchestra, whose directory
+        # is CURRENT.
         python = candidate.facts.python if has_python else f"{CURRENT}/bin/python"
         command = (python, "-IS", "-", step, f"{self._token}-{index}", json.dumps(step_input))
         try:

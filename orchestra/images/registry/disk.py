@@ -3,6 +3,9 @@
 A piece is a blob or a manifest, stored in a file that is named by its digest. It is first written as a
 `PartialFile` (a draft), and renamed once its digest has been verified.
 
+A master is a control plane server, and may consist of several processes that share these files. "The store"
+is the cluster's key-value database, which replaces etcd and is usually on the same disk.
+
 Except for `path`, the synchronous methods block. A master calls them through `RegistryDisk.run`.
 """
 

@@ -1,7 +1,11 @@
 """The entry point of CEL: an Environment compiles an expression to a Program, which can then be evaluated.
 
 An evaluation is limited in "cost", which is Kubernetes' measure, and in "work", our own measure of the time
-and memory that cost leaves out. See `budget.py`.
+and memory that cost leaves out. One evaluation may cost CALL_COST_MAX, and do WORK_PER_COST times as much
+work; beyond that it raises CostLimitExceeded. A `CostBudget` also limits the total of several evaluations,
+and raises OutOfBudget. See `budget.py`.
+
+An `EvalRun` is the state of one evaluation. It keeps the variables' values in a list of "slots".
 """
 
 from collections.abc import Callable, Mapping
@@ -47,6 +51,7 @@ class Program:
         slots = [
             _read_variable(of_type, values.get(name, ABSENT)) for name, of_type in self.variables.items()
         ]
+        # `budget.patterns` caches the compiled regular expressions, so that each is charged only once.
         run = EvalRun(slots + [None] * self._local_slot_count, cost, work, budget.patterns)
         try:
             return self._function(run)
@@ -89,9 +94,11 @@ class Environment:
 
         try:
             tree = parser.parse(expression)
+            # `literal_issues` finds mistakes in literals, such as an invalid regular expression.
             if issues := checker.check(tree, self.variables) or list(literals.literal_issues(tree)):
                 raise compile_error_at(expression, issues)
             cost = estimator.estimate(tree, self.variables.get("self"))
+            # The planner turns the syntax tree into the Python function that evaluates it, `plan.run`.
             plan = planner.plan(tree, self.variables)
         except RecursionError:
             raise CompileError("expression is too complex: it or its schema is nested too deeply") from None

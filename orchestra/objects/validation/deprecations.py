@@ -1,6 +1,6 @@
 """Warnings about labels, annotations and volume types that Kubernetes has deprecated, in its words.
 
-The strategies of pods, workloads and storage kinds call these.
+The modules in `objects/strategies`, which have each kind's rules for writes, call these functions.
 Source: Kubernetes' pkg/api/{pod,node,storage}.
 """
 
@@ -39,6 +39,7 @@ _DEPRECATED_ANNOTATIONS = {
     "security.alpha.kubernetes.io/unsafe-sysctls": ("non-functional in v1.11+", "sysctls"),
     POD_SECCOMP: ("non-functional in v1.27+", "seccompProfile"),
     CONTAINER_SECCOMP_PREFIX: ("non-functional in v1.27+", "seccompProfile"),
+    # This is the prefix `container.apparmor.security.beta.kubernetes.io/`.
     APP_ARMOR: ("deprecated since v1.30", "appArmorProfile"),
 }
 # The warning for each volume type that Kubernetes has removed.
@@ -124,6 +125,7 @@ def _key_warning(key: str, path: str) -> Iterator[Violation]:
 def _invalid_value_warnings(term: core.NodeSelectorTerm, path: str) -> Iterator[Violation]:
     for index, expression in enumerate(term.matchExpressions):
         for number, value in enumerate(expression.values):
+            # `label_value` returns an error message if the value is invalid.
             if problem := names.label_value(value):
                 value_path = f"{path}.matchExpressions[{index}].values[{number}]"
                 yield Violation(value_path, f"{value} is invalid, {problem}")

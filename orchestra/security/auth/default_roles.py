@@ -101,6 +101,7 @@ def default_roles() -> list[rbac.ClusterRole]:
         ),
         *_roles_for_addons(),
         *_roles_for_components(),
+        # ISSUER_PATHS are the URLs of the OpenID configuration and the keys for ServiceAccount tokens.
         _role(
             _ISSUER_DISCOVERY, _path_rule(*ISSUER_PATHS), _path_rule(*(f"{path}/" for path in ISSUER_PATHS))
         ),
@@ -141,6 +142,7 @@ def default_roles() -> list[rbac.ClusterRole]:
             _rule("create", "authorization.k8s.io", "localsubjectaccessreviews"),
             part_of="admin",
         ),
+        # These two are Orchestra's own. They give access to the cluster's built-in image registry.
         _role("image-puller", _rule("get list", ORCHESTRA_API_GROUP, "images")),
         _role("image-pusher", _rule("create delete get list", ORCHESTRA_API_GROUP, "images")),
         _role("view", part_of="edit"),
@@ -308,6 +310,7 @@ def default_bindings() -> list[rbac.ClusterRoleBinding]:
             subjects=[rbac.Subject(kind="Group", apiGroup=_GROUP, name=group) for group in groups],
             roleRef=rbac.RoleRef(apiGroup=_GROUP, kind="ClusterRole", name=role),
         )
+        # SUPERUSERS is the group system:masters, and SERVICE_ACCOUNTS is system:serviceaccounts.
         for role, *groups in (
             ("cluster-admin", SUPERUSERS),
             ("system:discovery", AUTHENTICATED),

@@ -6,6 +6,11 @@ Changes collect in a `SharedTable`. A *round* first *seals* them, which closes t
 agents. It then wakes the outbox (the send queue) of each agent, which fetches the chunks that its agent
 lacks.
 
+The table's *position* identifies its state after a seal. It has the `number` of seals so far, the store
+revision up to which the table is complete, and the `drain_version` (see `Rounds`) at that time. The table
+also remembers removed objects, for agents that reconnect. `record_list` tells it that it may have missed
+removals before a revision, at which an informer has listed all its objects.
+
 In a small cluster a round finishes at once. In a large cluster it takes AGENT_SECONDS for each agent, and all
 changes that arrive meanwhile share the next round. So the leader sends a bounded number of messages a second.
 """
@@ -31,7 +36,8 @@ BURST_FACTOR: Final = 4
 _WAKES_MAX: Final = 64
 # A change waits for the rest of the current round, and then for its own. A third allows for a busy master.
 _ROUNDS_TO_ARRIVE: Final = 3
-# While no agent is connected, the table is sealed after this many changes, so that it can drop old removals.
+# While no agent is connected, the table is sealed after this many changes. Otherwise its unsealed records of
+# removed objects would grow without limit.
 _UNSEALED_MAX: Final = 256
 
 
@@ -69,7 +75,10 @@ class Rounds:
         return len(self._outbox_events) > AT_ONCE
 
     def delay_ms(self) -> int:
-        """Returns how much later than in a small cluster a change may arrive at the last agent."""
+        """Returns the longest delay that the rate limit adds before a change reaches the last agent.
+
+        It is 0 in a small cluster, which has no rate limit.
+        """
         # Nodes count too, because most agents have yet to connect after a change of leader.
         agents = max(len(self._nodes), len(self._outbox_events))
         return round(max(0, agents - AT_ONCE) * AGENT_SECONDS * _ROUNDS_TO_ARRIVE * 1000)
@@ -155,6 +164,7 @@ class Rounds:
         for source in self._informers:
             # An informer that has listed its objects again may have missed removals before that revision.
             self.table.record_list(source.listed_revision)
+            # `has_seen` says whether the informer has every change of its kind up to that revision.
             if not source.has_seen(store_revision):
                 complete_revision = min(complete_revision, source.revision)
         self.table.seal(complete_revision, self._drain_version())

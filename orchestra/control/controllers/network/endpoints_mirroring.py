@@ -1,8 +1,9 @@
 """Keeps the Endpoints object and the EndpointSlices of each Service in sync.
 
 This combines two controllers of Kubernetes. For a Service with a selector, it *fills* the Endpoints from the
-slices. For a Service without one, it *mirrors* the Endpoints into slices. The nodes' agents read only slices,
-so this controller is separate from the EndpointSlice controller and never delays it.
+slices. For a Service without one, it *mirrors* the Endpoints into slices. The nodes route traffic by slices
+only, so this controller is separate from the EndpointSlice controller and never delays it. `is_managed` says
+whether that other controller has written a slice, and `needs_managed_slices` whether it serves a Service.
 """
 
 from orchestra.aio.time_slicing import run_time_sliced
@@ -48,6 +49,7 @@ class MirroringReconciler:
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        # Makes this controller's writes, and can wait until the informers' caches show them.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._recorder = context.recorder("endpoint-slice-mirroring-controller")
         self._now_ns = context.clock.monotonic_ns
@@ -61,8 +63,10 @@ class MirroringReconciler:
         self._services = context.informers.of(SERVICE)
         self._endpoints = context.informers.of(ENDPOINTS)
         self._slices = context.informers.of(ENDPOINT_SLICE)
+        # This indexes the slices by `NAMESPACE/NAME` of their Service.
         self._slices.add_index(BY_SERVICE, service_of)
         self._slices.subscribe(self._slice_changed)
+        # `latest` returns an object's new state, or its last state if it was deleted.
         for informer in (self._services, self._endpoints):
             informer.subscribe(lambda old, new: self.queue.add(key_of(latest(old, new))))
         self.informers = (self._services, self._endpoints, self._slices)
@@ -97,6 +101,8 @@ class MirroringReconciler:
         await self._mirror(key, service, endpoints, list(filter(_is_mirror, slices)))
         if service is None:
             self._burst_throttle.forget(key)
+            # Only Endpoints whose label shows that this controller has filled them are deleted with their
+            # Service. `unless_gone` ignores the error if they no longer exist.
             if (
                 endpoints is not None
                 and endpoints.metadata.labels.get(endpoints_mirroring.FILLED_BY_LABEL)
@@ -118,6 +124,7 @@ class MirroringReconciler:
                 self._prepaid.add(key)
                 wait_ns = self._rate_limiter.spend(self._now_ns())
                 return ReconcileResult(requeue_after_ns=wait_ns, cooldown_ns=wait_ns)
+        # The Endpoints are built in steps, between which other tasks of the event loop can run.
         wanted = await run_time_sliced(endpoints_mirroring.build_endpoints(service, managed, endpoints))
         cooldown_ns = _COOLDOWN_FACTOR * cooldown_ns_for(sum(len(each.endpoints) for each in managed))
         if wanted == endpoints:
@@ -136,6 +143,7 @@ class MirroringReconciler:
     ) -> None:
         """Turns the existing mirrored `slices` into those that the Endpoints need, which may be none."""
         wanted = []
+        # `is_mirrored` requires a Service without a selector, and Endpoints without the skip-mirror label.
         if endpoints is not None and endpoints_mirroring.is_mirrored(service, endpoints):
             wanted = endpoints_mirroring.build_mirrored_slices(endpoints)
             if endpoints_mirroring.is_too_large(endpoints):
