@@ -1,8 +1,11 @@
 """The `StoreBackend` for an external etcd cluster (`--store=etcd://...`).
 
-`run.py` calls `open_etcd`. All objects are in etcd, and a master's own disk holds only pushed images and its
-keys. The masters form no Raft group: they elect the leader through a key in etcd, and each running master
-announces its API address in another key (`MasterPresence`).
+A `StoreBackend` gives a master its key-value store and the election of the leader (the master that runs the
+controllers). `run.py` calls `open_etcd`. All objects are in etcd, and a master's own disk holds only its
+cryptographic keys and the container images that were pushed to the built-in registry.
+
+With the embedded store, the masters form a Raft group. On etcd they do not: they elect the leader through a
+key in etcd, and each running master announces its API address in another key (`MasterPresence`).
 """
 
 import asyncio
@@ -44,6 +47,7 @@ class EtcdBackend:
     gate: the master's access control, which also holds the master's name and cryptographic keys.
     """
 
+    # Would list and change the members of the masters' Raft group.
     members: Members | None = None
     # etcd writes the store's data, not the master.
     disk_bytes_written = 0
@@ -93,17 +97,21 @@ class EtcdBackend:
             return await self._presence.addresses()
 
     def names(self) -> tuple[str, ...]:
-        """Returns no names, because masters on etcd are not members of a group."""
+        """Returns no names of masters, because on etcd they are not members of a Raft group."""
         return ()
 
     async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
         """Announces this master's API address in etcd, and makes it a candidate in the election."""
+        # `keep` renews the lease of this master's key, and `follow` watches the keys of all masters.
         supervisor.start("presence", lambda: self._presence.keep(api_address))
         supervisor.start("masters", self._presence.follow)
         await self._stack.enter_async_context(self._election)
 
     def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupItems | None = None) -> None:
-        """Compacts etcd's history, which etcd does not do by itself."""
+        """Starts the leader's task that compacts etcd's history, which etcd does not do by itself.
+
+        `recorder` (for Kubernetes Events) and `items` (the data for scheduled backups) are not needed here.
+        """
         supervisor.start("compactor", EtcdCompactor(self._store).run)
 
     def add_metrics(self, metrics: "Metrics") -> None:
@@ -114,7 +122,7 @@ class EtcdBackend:
         await asyncio.get_running_loop().create_future()
 
     def set_cold(self, cold: bool) -> None:
-        """Does nothing: the election through etcd cannot prefer masters with warm caches."""
+        """Does nothing, since this election cannot avoid a master whose caches are still filling ("cold")."""
 
     async def transfer_leadership(self) -> None:
         """Withdraws this master's address, which removes it from the Service `kubernetes`.
@@ -132,6 +140,7 @@ async def open_etcd(settings: MasterSettings) -> EtcdBackend:
     """Connects to the etcd cluster. Raises: OrchestraError when no member answers."""
     async with AsyncExitStack() as stack:
         try:
+            # `etcd` is the list of etcd's client addresses. `etcd_access` has TLS settings and credentials.
             store = await stack.enter_async_context(
                 await EtcdStore.open(settings.etcd, access=settings.etcd_access)
             )

@@ -1,12 +1,13 @@
-"""Runs a master: its store, its API server and, while it leads, the control plane.
+"""Runs a master: its store, its API server and, while it is the elected leader, the control plane.
 
-`orchestra master` calls `run_master`, which opens the store and calls `serve`. `assemble` creates the
-components and connects them. If the master splits into several processes, each child process calls `assemble`
-too (see `processes/child.py`).
+The control plane here is the controllers and the scheduler. `orchestra master` calls `run_master`, which
+opens the store and calls `serve`. `assemble` creates the components and connects them. If the master splits
+into several processes, each child process calls `assemble` too (see `processes/child.py`).
 
 `live` holds the current settings, which change when the configuration is reloaded. The gate (`backend.gate`)
-is the access control that authenticates, limits and authorizes every call. An actor is a supervised
-background task.
+is the access control that authenticates, rate-limits and authorizes every call. An actor is a background task
+that a `Supervisor` restarts after a crash. `registry` is the built-in registry for container images, and
+`network` has the cluster's address ranges for pods and Services. An agent is a node daemon, like the kubelet.
 """
 
 import asyncio
@@ -71,7 +72,9 @@ async def run_master(live: LiveSettings[MasterSettings], stop: asyncio.Event) ->
     if live.value.virtual_ips:
         from orchestra.master.virtual_ip import prepare_machine
 
+        # A virtual IP address is held by one ready master at a time. Check that this machine can hold one.
         prepare_machine(live.value)
+    # The collector schedules Python's garbage collections.
     with CycleCollector() as collector:
         backend = await _open_unless_stopped(live.value, stop)
         if backend is None:
@@ -79,10 +82,11 @@ async def run_master(live: LiveSettings[MasterSettings], stop: asyncio.Event) ->
         store = backend.store
         if isinstance(store, LocalStore):
             # Tell the collector how much of the heap the in-memory store accounts for, which is not garbage.
+            # `machine` is the store's state machine, whose length is its number of keys.
             collector.count_records = lambda: len(store.machine) + len(store.machine.history)
         try:
             with (
-                LoopMonitor() as loop_monitor,
+                LoopMonitor() as loop_monitor,  # Logs slow iterations of the event loop.
                 live.subscribe(lambda new: backend.gate.reconfigure(new.caller_limits, new.audit)),
             ):
                 await serve(backend, live, stop, loop_monitor)
@@ -155,10 +159,11 @@ async def serve(
         parts.consume_planned_stop = planned_stop.consume
         parts.registry.start(supervisor)
         await _wait_writable(parts.objects, backend.gate.keys, network)
+        # This task watches the ServiceCIDRs, in which the address ranges are stored.
         supervisor.start("ranges", network.follow)
         # This task follows the CustomResourceDefinitions, and serves their kinds.
         supervisor.start("definitions", parts.objects.defined.run)
-        # With `further_hosts`, pods also reach a master that listens only on loopback.
+        # A master that listens only on 127.0.0.1 has a second address in `further_hosts`, which pods reach.
         port = parts.port = await server.start(settings.listen, settings.further_hosts)
         try:
             await backend.start(supervisor, settings.api_address(port), parts.objects)
@@ -172,7 +177,8 @@ async def serve(
             supervisor.start("control-plane", partial(run_control_plane, parts))
             log.info("serving", master=settings.name, listen=settings.listen, port=port)
             async with _serve_metrics(settings.metrics_listen, server):
-                notify.report_ready("serving")
+                notify.report_ready("serving")  # To systemd, like sd_notify.
+                # `keep_initializing` retries setting up the address ranges, and ends only by raising.
                 await first_of(stop.wait(), backend.failed(), network.keep_initializing())
                 if stop.is_set():
                     planned_stop.record()
@@ -196,8 +202,9 @@ async def assemble(
 ) -> AsyncIterator[MasterParts]:
     """Creates the components of a master's process, and yields them.
 
-    Only access control and the reporting of changes are started here. The caller starts the rest. In a child
-    process `is_parent` is false, and `started_seconds` is the Unix time at which the parent started.
+    Only access control and the reporting of writes to the leader are started here. The caller starts the
+    rest. In a child process `is_parent` is false, and `started_seconds` is the Unix time at which the parent
+    started.
     """
     clock = SystemClock()
     settings = live.value
@@ -229,19 +236,24 @@ async def assemble(
             info,
             leader=lambda: election.leader,
             leader_changed=election.changed,
-            members=backend.members,
-            # The outer guard sends callers to other masters while this master is cut off from its group.
+            members=backend.members,  # Manages the masters' Raft group. None on etcd.
+            # PortGuard authenticates gRPC callers, and authorizes them by each method's rule. FailoverGuard
+            # sends them to other masters while `contact` reports that this one is cut off from the group.
             guard=FailoverGuard(PortGuard(gate, rules_for(objects.kinds)), backend.contact),
-            tls=gate.keys.dial_tls,
+            tls=gate.keys.dial_tls,  # The TLS settings for calls to other masters.
             web=web.answer,
             registry=registry,
         )
         # Provides the client certificate for calls to aggregated API servers.
         server.outbound.front_proxy = gate.keys.front_proxy_client
         services = {**access.DESCRIPTOR.services_by_name, **identity.DESCRIPTOR.services_by_name}
+        # Identity issues the certificates of nodes and the tokens of ServiceAccounts. `hub` manages the
+        # agents' sessions, and is None unless this master is the leader.
         server.add(services["Identity"], IdentityService(gate, objects, lambda: server.hub))
         # Signs a new pod's first service account token, which the leader sends along with the pod.
         server.token_signer = partial(first_token_signer, gate, objects)
+        # Reviews is the gRPC form of TokenReview and the access reviews. Access lets administrators manage
+        # users, join tokens and the cluster's keys.
         server.add(services["Reviews"], ReviewsService(gate))
         server.add(
             services["Access"],
@@ -253,7 +265,8 @@ async def assemble(
                 backend.members,
             ),
         )
-        # This task reports the writes at this master to the leader, for the dashboard's history.
+        # This task reports the writes at this master ("marks") to the leader, for the dashboard's history.
+        # `insight` is the gRPC service that serves that history.
         supervisor.start("changes", partial(changes.run, server.insight.report_marks))
         parts.objects = objects
         parts.network = network
@@ -270,12 +283,12 @@ def _open_registry(
     registry = RegistryService(
         backend.store,
         backend.gate,
-        # On etcd nothing locks the data directory. Another master may use it too, even one of another
-        # cluster, and each would remove the other's blobs as garbage.
+        # The images are kept in FOLDER. On etcd nothing locks the data directory. Another master may use it
+        # too, even one of another cluster, and each would remove the other's blobs as garbage.
         settings.data_dir / (f"{FOLDER}-{settings.name}" if settings.etcd else FOLDER),
         backend,
         (host_of(settings.listen), host_of(settings.advertise), *settings.tls_names),
-        lambda: backend.contact.problem,
+        lambda: backend.contact.problem,  # Why this master is cut off from the others, or "".
     )
     stack.push_async_callback(registry.close)
     return registry
@@ -315,9 +328,10 @@ async def _wait_writable(objects: ObjectStore, keys: MasterKeys, network: Master
     """
     try:
         async with asyncio.timeout(WRITABLE_SECONDS):
+            # The keyring has the secret keys. A cluster without access control ("not secure") needs none.
             await keys.wait_until(lambda: keys.has_keyring or not keys.is_secure)
             await network.initialize()
-            # No guards: this master writes whether or not it leads.
+            # Guards are conditions for each write, such as being the leader. These writes need none.
             await objects.guarded(()).ensure_namespaces()
     except (ApiError, TimeoutError) as error:
         why = str(error) or "no majority of masters answers"

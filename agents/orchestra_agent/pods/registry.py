@@ -1,6 +1,8 @@
 """The node agent's registry of the pods on its node, each with its worker (the task that runs the pod).
 
-The rest of the agent finds workers here, and sends them messages through `tell`.
+The rest of the agent finds workers here, and sends them messages through `tell`. Each worker reads them from
+its `mailbox`, a queue. Its `state` is the state of the pod's lifecycle, in which the stage CLOSED means that
+the pod has ended, and `deleted` that its deletion has been requested.
 
 A pod that has ended stays on the node until it is deleted. To save memory, older ones are packed: the worker
 is replaced by its serialized state (`packed.py`), and is rebuilt when it is needed again.
@@ -43,6 +45,8 @@ class PodRegistry:
     """
 
     def __init__(self, supervisor: Supervisor) -> None:
+        # Runs each worker as a named task, and restarts it after a crash. Its `forget` does not cancel a
+        # task: it only drops the task's record once the task has ended.
         self._supervisor = supervisor
         # Each pod is either in `_workers` or in `_packed`.
         self._workers: dict[str, PodWorker] = {}
@@ -79,7 +83,7 @@ class PodRegistry:
             if worker.state.deleted or is_static(worker.pod):
                 # These pods are never packed.
                 del self._ended[uid]
-            elif worker.is_idle:
+            elif worker.is_idle:  # It has neither queued messages nor background tasks.
                 from orchestra_agent.pods.packed import PackedPod
 
                 self._packed[uid] = PackedPod(worker)
@@ -180,6 +184,7 @@ class PodRegistry:
         """
         self.unpack()
         for worker in filter(matches, self):
+            # `plan.grace_ns` is the pod's terminationGracePeriodSeconds.
             grace_ns = min(worker.state.plan.grace_ns, int(grace_s * NS_PER_SECOND))
             await self.tell(worker, events.PodDeleted(grace_ns, skip_drain=True))
         await self.wait_until_gone(matches, grace_s + CLEANUP_SECONDS)

@@ -1,4 +1,4 @@
-"""Downloads the manifest that -f names by a URL."""
+"""Downloads a manifest for a command such as `orchestra apply -f URL`, which works like kubectl's."""
 
 import time
 import urllib.request

@@ -1,9 +1,10 @@
 """Finds the endpoints to which the ingress proxy (HAProxy) sends the requests for each Service port.
 
 The proxy connects to pods directly, and chooses them as the node's nftables rules for Services do: ready
-endpoints, by topology hints, and not on unreachable nodes. A backend here is a `ServicePort` that a route
-refers to: (namespace, Service name, port). Its first two items are a `ServiceKey`. The `catalog` has the
-node's copy of all Services and EndpointSlices. `manager.py` calls this module, which does no I/O.
+endpoints, by topology hints, and not on unreachable nodes. A backend here is a `ServicePort` that a rule of
+an Ingress or a Gateway refers to: (namespace, Service name, port). Its first two items are a `ServiceKey`. An
+`Address` is a tuple (host, port). The `catalog` has the node's copy of all Services and EndpointSlices.
+`manager.py` calls this module, which does no I/O.
 """
 
 from collections.abc import Collection, Mapping
@@ -84,6 +85,8 @@ def endpoints(
         slices = [each for each in catalog.slices(key) if each.addressType == f"IPv{version}"]
         # `offline` means that the objects were loaded from this node's disk, so readiness may be outdated.
         listed = endpoints_of(port, slices, node_facts.node, zone=zone, offline=catalog.offline)
+        # `routable_endpoints` drops other IP versions, and link-local, multicast and unspecified addresses.
+        # It keeps loopback addresses only if the node's own address is one.
         routable = without_endpoints_on(
             routable_endpoints(listed, version, on_loopback=on_loopback), slices, node_facts.unreachable_nodes
         )
@@ -117,8 +120,8 @@ def _find_tcp_port(catalog: ServiceCatalog, key: ServiceKey, number: int) -> cor
 def _external_endpoints(service: core.Service, port: int) -> frozenset[Address]:
     """Returns the single endpoint of an ExternalName Service, whose host is a DNS name or an IP address.
 
-    An address that only the node can reach, such as loopback, is rejected here. HAProxy resolves a name
-    itself, and applies the same check to the result.
+    An IP address must be IPv4, and is rejected if only the node can reach it, as with loopback. HAProxy
+    resolves a name itself, and also rejects such node-local addresses in the result.
     """
     name = service.spec.externalName.removesuffix(".")
     port = next((each.targetPort.intVal for each in service.spec.ports if each.port == port), 0) or port

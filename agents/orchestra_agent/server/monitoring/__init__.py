@@ -1,4 +1,5 @@
 """Measures the resource usage of the node and its pods, for masters and for Prometheus.
 
-`metering.py` is the entry point. It imports most other modules with the first request that needs them.
+`metering.py` is the entry point, and answers the masters' requests for measurements. It imports most other
+modules of this package only when a request first needs them.
 """

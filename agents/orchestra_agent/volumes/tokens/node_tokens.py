@@ -1,7 +1,8 @@
 """Tracks the ServiceAccount tokens of all pods on a node, so that they can be renewed or stopped together.
 
 `pod_tokens.py` fetches and writes the tokens of one pod. The master also sends a first token along with a new
-pod, which saves a request. This module keeps such *offered* tokens until the pods' workers take them.
+pod, which saves a request. This module keeps each such *offered* token until the task that runs its pod takes
+it.
 """
 
 from typing import Final, Protocol
@@ -25,13 +26,17 @@ class RenewableTokens(Protocol):
 
 
 class NodeTokens:
-    """The tokens of all pods of the node. `identity` is None for a node without masters, as in tests."""
+    """The tokens of all pods of the node.
+
+    `identity` has the node's credentials and its connection to a master, or is None for a node without
+    masters, as in tests. `identity.state` has the certificate authorities and the masters that the node
+    knows. After it has changed, tokens are fetched again.
+    """
 
     def __init__(self, identity: NodeIdentity | None = None) -> None:
         self.identity = identity
         self.pods: set[RenewableTokens] = set()
-        # By the pod's uid: its offered token, and `identity.state` (the node's certificate authorities and
-        # masters) when the token arrived.
+        # By the pod's uid: its offered token, and `identity.state` when the token arrived.
         self._offered: dict[str, tuple[bytes, object]] = {}
 
     def offer(self, uid: str, token: str) -> None:

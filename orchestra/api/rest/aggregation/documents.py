@@ -68,7 +68,8 @@ class ApiServiceDocuments:
         self._has_warned = False
         # Until this time of the event loop, requests wait for the first fetch.
         self.wait_deadline = asyncio.get_running_loop().time() + FIRST_FETCH_SECONDS
-        # The empty context keeps the task from inheriting the identity and limits of the current request.
+        # The empty context keeps the task from inheriting the current request's context variables, such as
+        # the caller's identity.
         self._task = asyncio.create_task(
             self._refresh_loop(), name="aggregated", context=contextvars.Context()
         )
@@ -130,12 +131,14 @@ class ApiServiceDocuments:
     ) -> ExtensionResponse:
         """Fetches a document.
 
-        Raises: RemoteError; ValueError unless the status is 200 or in `other_statuses`.
+        Raises: RemoteError if the call fails; ValueError unless the status is 200 or in `other_statuses`.
         """
         # AS_AGGREGATOR has the identity headers of the user system:kube-aggregator.
         headers = [*AS_AGGREGATOR, ("accept", "application/json")]
         if etag:
             headers.append(("if-none-match", etag))
+        # `remote` is the master's HTTP client for extension servers. `aggregated_server` takes the server's
+        # Service and TLS settings from the APIService.
         response = await self._objects.remote.send(
             aggregated_server(self.service), "GET", path, headers, seconds=_FETCH_SECONDS, limit=bytes_max
         )

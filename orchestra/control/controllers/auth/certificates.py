@@ -1,7 +1,8 @@
 """The two controllers that use the cluster's certificate authority (CA).
 
 `SigningReconciler` combines Kubernetes' CSR signer and CSR cleaner. `RootCaReconciler` is its root CA
-publisher. The master passes both an implementation of the `Authority` protocol.
+publisher. The master passes both an implementation of the `Authority` protocol. The controller framework
+waits until a reconciler's `informers` are synced, queues `all_keys`, and calls `reconcile` for queued keys.
 """
 
 import contextlib
@@ -39,7 +40,7 @@ _RETENTION_NS: Final = 86400 * NS_PER_SECOND
 
 
 class Authority(Protocol):
-    """The cluster's certificate authority."""
+    """The cluster's certificate authority. It also signs ServiceAccount tokens, for `token_secrets.py`."""
 
     def notify(self, method: Callable[[], None]) -> None:
         """Registers a bound method, which is held weakly, to be called when the CA may have changed."""
@@ -73,6 +74,7 @@ class SigningReconciler:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._authority = authority
         self._clock = context.clock
+        # Remembers each write, so that the next reconcile can wait until the informer's cache has it.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._requests = context.informers.of(CERTIFICATE_SIGNING_REQUEST)
         self.informers = (self._requests,)
@@ -83,6 +85,7 @@ class SigningReconciler:
         return [request.metadata.name for request in self._requests.list()]
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        # `latest` returns `new`, or `old` after a deletion.
         self.queue.add(latest(old, new).metadata.name)
 
     async def reconcile(self, key: str) -> ReconcileResult:
@@ -95,7 +98,8 @@ class SigningReconciler:
         times = request.metadata.creationTimestamp, *(c.lastUpdateTime for c in request.status.conditions)
         expires_ns = max(map(ns_of, times)) + _RETENTION_NS
         if expires_ns <= now_ns:
-            # `unchanged` makes the cached resourceVersion a precondition of the deletion.
+            # `unchanged` makes the cached resourceVersion a precondition of the deletion. `unless_gone`
+            # ignores a failed precondition and NotFound.
             await unless_gone(self._writes.delete(key, request, unchanged=True))
             return DONE
         if _awaits_signature(request):
@@ -117,6 +121,7 @@ class SigningReconciler:
 
 
 def _awaits_signature(request: CertificateSigningRequest) -> bool:
+    # CLIENT_SIGNER is kubernetes.io/kube-apiserver-client, the only signer that the masters implement.
     return (
         request.spec.signerName == requests.CLIENT_SIGNER
         and requests.has_condition(request, requests.APPROVED)
@@ -196,7 +201,8 @@ class RootCaReconciler:
             with contextlib.suppress(AlreadyExists, NotFound):
                 await self._objects.create(core.ConfigMap(metadata=metadata, data=data))
         elif dict(existing.data) != data and existing.immutable:
-            # The deletion queues the namespace again, and the next reconcile creates the ConfigMap.
+            # The deletion queues the namespace again, and the next reconcile creates the ConfigMap. The
+            # options make the cached uid a precondition.
             await self._objects.delete(CONFIG_MAP, namespace, name, delete_options(existing))
         elif dict(existing.data) != data:
             await self._objects.update(core.ConfigMap(metadata=existing.metadata, data=data))

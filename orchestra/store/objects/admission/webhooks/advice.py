@@ -1,6 +1,7 @@
 """Builds the explanation and the advice for a user when an admission or conversion webhook cannot be called.
 
-The error of a blocked write and `orchestra doctor` both use these texts. The module does no I/O.
+The error of a blocked write and the diagnostic command `orchestra doctor` both use these texts. The module
+does no I/O. A `Hook` is one webhook of a ValidatingWebhookConfiguration or MutatingWebhookConfiguration.
 """
 
 import json
@@ -55,7 +56,8 @@ def bypass_advice(hook: Hook, why: FailureCause) -> str:
     # The kind and the name of the webhook's configuration object, as arguments of a command.
     named = f"{hook.kind.singular} {shlex.quote(hook.configuration)}"
     remove = f"`orchestra delete {named}`"
-    # With `failurePolicy: Ignore`, a webhook that times out would still delay each write.
+    # With `failurePolicy: Ignore`, a webhook that times out would still delay each write. `fails_open` means
+    # that the webhook has this policy already.
     if why is FailureCause.TIMEOUT or hook.fails_open:
         return f"remove its configuration with {remove}"
     patch = json.dumps({"webhooks": [{"name": hook.name, "failurePolicy": "Ignore"}]}, separators=(",", ":"))
