@@ -1,7 +1,7 @@
 """Decides whether a node that is short of memory, disk space or process IDs admits a new pod.
 
 The scheduler avoids such a node, but a DaemonSet's pods and pods with `nodeName` still arrive, only to be
-evicted. A pod's worker (`worker.py`) calls this before it starts anything.
+evicted. The task that runs a pod (`worker.py`) calls this before it starts anything.
 
 Source: Kubernetes' pkg/kubelet/eviction/eviction_manager.go (Admit).
 """
@@ -22,6 +22,7 @@ def pressure_failure(pod: core.Pod, conditions: Collection[str]) -> tuple[str, s
 
     `conditions` has the types of the node's pressure conditions that are true, such as DiskPressure.
     """
+    # Static pods and pods with a system-critical priority are never evicted.
     if not conditions or is_never_evicted(pod):
         return None
     if set(conditions) == {"MemoryPressure"}:

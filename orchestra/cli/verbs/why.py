@@ -1,15 +1,21 @@
-"""Implements `orchestra why`, which explains why a site or an application is down, or a pod gets no node.
+"""Implements `orchestra why`, which explains why a website or an application is down, or a pod gets no node.
 
 The "subject" is what the user asks about: a URL, an object, or a manifest. Its answer has up to two parts:
 
 - The "diagnosis" is a chain of causes, such as from a host name through a Service to a crashing container.
-  The leading master (control plane server) computes it, as it does for the dashboard and `orchestra doctor`.
+  The master (control plane server) that runs the controllers computes it.
 - The "placement" says which nodes can take the pods of a pod or workload, and why the others cannot. This
   process computes it by simulating the scheduler (`control/why`), so that it also covers manifests that are
   not applied.
 
+A placement is a `SchedulingResult`. Its `asked` is the object in question, its `fits` is whether the pods get
+nodes (None if unknown), and its `hidden` names the kinds that the user may not list.
+
 A `ClusterReader` caches the cluster's objects for the simulation, and collects notes on what the user may not
-read.
+read. Its `stored` lists the objects of a kind.
+
+An answer may suggest commands. They repeat `session.cluster_flags` (--context and --server), and need not
+name the `implicit_namespace`, which is the user's default.
 """
 
 import re
@@ -74,9 +80,11 @@ async def _resolve_arguments(session: Session) -> list[ApiObject] | str:
                 return words[1]
     elif may_be_url:
         try:
+            # This raises UsageError unless the word is a resource type, built-in or custom.
             await select_with_custom_kinds(session, [words[0].partition("/")[0]])
         except UsageError:
             return words[0]
+    # With `need_names=False`, a resource type alone stands for all its objects.
     found = await find(session, arguments=words, need_names=False, custom=True)
     found.raise_failures()
     if not found.objects:
@@ -117,6 +125,7 @@ async def _as_applied(session: Session, cluster: ClusterReader, obj: ApiObject) 
     except (Forbidden, NotFound, Invalid) as error:
         # Without a dry run (the user lacks the right, the namespace is missing, or a pod's immutable fields
         # differ), the defaults are filled in locally.
+        # `is_denied` means a missing permission, as opposed to a rejection by admission.
         if not (is_pod or is_denied(error) or isinstance(error, NotFound)):
             raise
         applied = validate_locally(obj)
@@ -153,10 +162,12 @@ async def _simulate_scheduling(
     session: Session, cluster: ClusterReader, objects: Sequence[ApiObject], files: dict[int, str]
 ) -> list[SchedulingResult]:
     """Returns the placement of each pod or workload. `files` has each manifest's file name, by its id()."""
+    # `may_write` allows dry-run creates of pods, which show what admission does to them.
     results = await explain_scheduling(cluster, objects, files, may_write=True)
     for index, result in enumerate(results):
         if result.hidden and result.fits is False:
-            # The user may not list all that the simulation needs, so the real scheduler's event is added.
+            # The user may not list all that the simulation needs, so this adds the real scheduler's Event
+            # about the node that comes closest to fitting the pod.
             results[index] = replace(result, event=await nearest_node_message(session, result.answer.pod))
     known = {node.metadata.name for node in await cluster.stored(NODE)}
     unknown = sorted(set(session.options.node) - known)
@@ -225,6 +236,7 @@ async def _diagnose(session: Session, obj: ApiObject, cluster: ClusterReader) ->
             f"{object_name(obj)} has no explanation: ask about a host, an Ingress, a Gateway, a route, "
             "a Service, a workload, a pod, a claim or a node"
         )
+    # This adds the last log lines of each container that the explanation points to.
     return await with_logs(session, explanation)
 
 
@@ -265,6 +277,7 @@ async def _why(session: Session) -> int:
         text = "\n\n".join(item.text(session) for item in items)
         if notes:
             text += "\n" + "".join(f"Note: {note}\n" for note in notes)
+        # `printable` escapes the characters with which an object's content could control the terminal.
         session.write(printable(text))
     verdicts = {item.is_good for item in items}
     if False in verdicts:

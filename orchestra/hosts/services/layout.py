@@ -30,7 +30,10 @@ OPEN_FILES_MAX = 1 << 20
 # Each role's oom_score_adj. These are lower than any pod's, so that the kernel kills pods first.
 OOM_SCORES = {"master": -998, "agent": -999}
 # A service gets this fixed environment, whether it is started at boot or from a user's shell.
-ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8"}
+SERVICE_ENVIRONMENT = {
+    "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+    "LANG": "C.UTF-8",
+}
 
 
 class ServiceLayout:

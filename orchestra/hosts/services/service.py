@@ -1,7 +1,8 @@
 """The interface through which `orchestra service` manages a master or an agent under any init system.
 
-A "service" here is a system service, not a Kubernetes Service, and its "role" is "master" or "agent".
-`systemd.py` and `supervised.py` have the implementations, and this module also has the helpers they share.
+A "service" here is a system service, not a Kubernetes Service, and its "role" is "master" or "agent". Its
+`ServiceLayout` has the role and the paths of the service's files. The implementations are in `systemd.py`
+and, for machines without systemd, in `supervised.py`. This module also has the helpers that they share.
 """
 
 import os
@@ -11,7 +12,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.services.layout import ENVIRONMENT, STOP_SECONDS, ServiceLayout
+from orchestra.hosts.services.layout import SERVICE_ENVIRONMENT, STOP_SECONDS, ServiceLayout
 
 # The time limit of a command such as `systemctl stop`. It may wait for STOP_SECONDS twice: after SIGTERM, and
 # after SIGKILL.
@@ -129,7 +130,7 @@ def run_command(*command: str, seconds: float = _COMMAND_SECONDS, check: bool = 
             capture_output=True,
             encoding="utf-8",
             errors="replace",
-            env=ENVIRONMENT,
+            env=SERVICE_ENVIRONMENT,
             timeout=seconds,
             start_new_session=True,
             check=False,

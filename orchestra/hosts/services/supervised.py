@@ -15,7 +15,7 @@ from pathlib import Path
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.services import supervisor
 from orchestra.hosts.services.definitions import cron_file, openrc_script, program_in
-from orchestra.hosts.services.layout import ENVIRONMENT, ServiceLayout
+from orchestra.hosts.services.layout import SERVICE_ENVIRONMENT, ServiceLayout
 from orchestra.hosts.services.log_file import last_lines
 from orchestra.hosts.services.service import ServiceStatus, SystemService, run_command, running_status
 from orchestra.hosts.services.state import (
@@ -173,5 +173,5 @@ class OpenRcService(SupervisedService):
 
 def _has_cron() -> bool:
     """Whether a cron that reads /etc/cron.d is installed. BusyBox's cron does not read it."""
-    found = (shutil.which(name, path=ENVIRONMENT["PATH"]) for name in ("cron", "crond"))
+    found = (shutil.which(name, path=SERVICE_ENVIRONMENT["PATH"]) for name in ("cron", "crond"))
     return any(path and Path(path).resolve().name != "busybox" for path in found)

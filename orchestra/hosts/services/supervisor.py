@@ -27,9 +27,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from orchestra.hosts.services.layout import (
-    ENVIRONMENT,
     OOM_SCORES,
     OPEN_FILES_MAX,
+    SERVICE_ENVIRONMENT,
     START_SECONDS,
     STOP_SECONDS,
     WATCHDOG_SECONDS,
@@ -146,7 +146,7 @@ class ServiceSupervisor:
                 stdout=self._child_output,
                 stderr=self._child_output,
                 # ENVIRONMENT is a fixed PATH and LANG, so that the child does not depend on who started it.
-                env=ENVIRONMENT | notify_variables,
+                env=SERVICE_ENVIRONMENT | notify_variables,
                 start_new_session=True,
             )
         except OSError as error:

@@ -5,6 +5,12 @@ admission policies gets that of `object`. Both types and values are lazy. The ty
 only when an expression uses it. A JSON object or list is never copied: it is wrapped in a view, which
 converts each element when it is accessed (`SchemaType.read`).
 
+A type's `kind` is a name such as "int", "list" or "object". Its `params` are its type arguments: the item
+type of a list, or the key and value types of a map. `kind_of` returns the name of a value's CEL type.
+
+A view's methods `equals` and `plus` implement CEL's `==` and `+`. Their argument `run` is the current
+evaluation, whose budget of CPU time is charged with `charge_work`.
+
 Source: https://kubernetes.io/docs/reference/using-api/cel/#type-system-integration
 """
 

@@ -20,12 +20,15 @@ class CsiNodeStrategy(Strategy[storage.CSINode]):
 
     update_requires_resource_version = True
     has_generation = False
+    # Each create and update returns this warning to the client.
     no_effect_warning = "Orchestra stores CSINodes, but its nodes call no CSI driver"
     columns = ("NAME", "DRIVERS", "AGE")
+    # The descriptions of the fields, for `orchestra explain`.
     docs = CSI_DOCS
 
     def validate(self, errors: FieldErrors, obj: storage.CSINode) -> None:
         drivers = set[str]()
+        # `with_paths` yields each item with its field path, such as "spec.drivers[0]".
         for path, driver in with_paths("spec.drivers", obj.spec.drivers):
             errors.check_required(f"{path}.name", driver.name, names.driver_name)
             errors.unique(f"{path}.name", driver.name, drivers)

@@ -8,10 +8,11 @@ each side of a partition gets a holder. To *announce* an address is to send a gr
 A holder is *deaf* if it can send but not receive. It cannot distinguish that from a quiet link, so it
 advertises its *silence*: the number of intervals since its interface last received any packet. A candidate
 that sees a silence broadcasts a *ping*. If the silence keeps growing despite that, the others ignore the
-holder's claims.
+holder's claims. A ping is an advertisement too, and *frame* here always means an advertisement on the link.
 
-Sets of addresses are `Blocks`: for each prefix (an address without its last byte), a bitmap of 256 addresses.
-All times are milliseconds on the election's own clock, which starts at 0.
+A *block* is the 256 addresses that share a prefix (an address without its last byte). Sets of addresses are
+`Blocks`, which map each prefix to a bitmap. All times are milliseconds on the election's own clock, which
+starts at 0.
 """
 
 from dataclasses import field
@@ -24,7 +25,8 @@ from orchestra_agent.network.load_balancer.blocks import Blocks, add, difference
 INTERVAL_MS: Final = 200
 # A holder is dead when three advertisements in a row are missing.
 DEAD_MS: Final = 3 * INTERVAL_MS + 50
-# Candidates wait for different times up to this, so that most of them hear the fastest one before they act.
+# Each candidate waits for its own *skew*, a time up to this, so that most of them hear the fastest one before
+# they act.
 SKEW_MS: Final = 50
 # Other machines on the link may miss an announcement, so it is repeated after these times.
 _REPEATS_MS: Final = (INTERVAL_MS, 1000, 3000)

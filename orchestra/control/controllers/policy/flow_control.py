@@ -38,6 +38,8 @@ class FlowControlReconciler:
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        # This makes the writes and remembers their revisions by queue key, so that `wait_until_cached` can
+        # wait until the informers show them.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._clock = context.clock
         self.informers = (
@@ -58,6 +60,7 @@ class FlowControlReconciler:
             await self._writes.wait_until_cached(_ALL, *self.informers)
             names = sorted({*defaults, *(each.metadata.name for each in cache.list())})
             await run_in_batches(partial(self._reconcile_object, cache, defaults, name) for name in names)
+        # The cooldown is the minimum time until the next reconcile. It grows with the number of objects.
         return ReconcileResult(cooldown_ns=cooldown_ns_for(len(schemas) + len(levels)))
 
     async def _reconcile_object(
@@ -72,7 +75,9 @@ class FlowControlReconciler:
                 if default is not None:
                     await self._writes.create(_ALL, copy.deepcopy(default))
                 return
+            # This is None if the stored object needs no correction.
             corrected = None if default is None else corrected_default(stored, default)
+            # An outdated default is one that another release has created, and that this release lacks.
             if default is None and is_outdated_default(stored):
                 # `unchanged` makes the object's resourceVersion a precondition.
                 await self._writes.delete(_ALL, stored, unchanged=True)
