@@ -31,14 +31,20 @@ async def review_connect(
         "apiVersion": "v1",
         **{key: each for key, each in fields.items() if each},
     }
+    # CALLER is a context variable with the client of this call. Its `warn` adds a warning to the response.
     write_options = WriteOptions(warn=CALLER.get().warn)
+    # The dispatcher runs the admission webhooks and ValidatingAdmissionPolicies that match the request.
     await objects.review_dispatcher.review_subresource(
         kind, subresource, namespace, name, options_type, options, write_options=write_options
     )
 
 
 async def review_stream(objects: ObjectStore, request: streams.StreamRequest) -> None:
-    """Calls `review_connect` for a stream of the gRPC API."""
+    """Calls `review_connect` for a stream of the gRPC API.
+
+    The request has one of the fields `exec`, `attach`, `port`, `node_log` and `use`. `port` asks for a
+    connection to a port of the pod, or of the node `port.node` if that is set. `node_log` reads a node's log.
+    """
     if request.HasField("use"):
         # This stream only keeps a Service from being scaled to zero, and connects to no pod.
         return

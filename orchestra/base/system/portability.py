@@ -133,7 +133,7 @@ def try_lock(descriptor: int, *, shared: bool = False) -> bool:
 
 
 def open_to_read(path: str | os.PathLike[str]) -> BufferedReader:
-    """Opens a file for reading bytes. STANDARD_INPUT works on every system. Raises: OSError."""
+    """Opens a file for reading bytes. STANDARD_INPUT_PATH works on every system. Raises: OSError."""
     if os.fspath(path).replace(os.sep, "/") == STANDARD_INPUT_PATH:
         return open(0, "rb", closefd=False)
     return open(path, "rb")

@@ -40,7 +40,7 @@ from orchestra.cli.kubeconfig.files import Entries, Origin
 from orchestra.cli.kubeconfig.plugin import API_GROUP, VERSION_VARIABLE, PortTaken, ask_forwarder
 from orchestra.cli.kubeconfig.profiles import (
     FOLDER,
-    HOST,
+    FORWARDER_ADDRESS,
     Profile,
     load_profile,
     save_profile,
@@ -152,7 +152,7 @@ async def build_entries(
     path, checksum = _profile_path([name, user, sorted(masters), False])
     profile = _with_forwarder(profile, path, checksum, is_open=is_open)
     save_profile(path, profile)
-    forwarder = f"{HOST}:{profile.port}"
+    forwarder = f"{FORWARDER_ADDRESS}:{profile.port}"
     cluster = _cluster_entry(
         forwarder, authorities or profile.own_certificate.encode(), is_in_certificate=True
     )
@@ -231,7 +231,7 @@ def _cluster_entry(address: str, authorities: bytes, *, is_in_certificate: bool)
     if not authorities:
         return {"server": f"http://{address}"}
     cluster = {"server": f"https://{address}", "certificate-authority-data": _base64(authorities)}
-    if is_in_certificate or address.startswith(f"{HOST}:"):
+    if is_in_certificate or address.startswith(f"{FORWARDER_ADDRESS}:"):
         return cluster
     # The master's certificate may lack this address, if it is new or a router translates it. Every master's
     # certificate has this fixed name.
@@ -281,7 +281,7 @@ def _with_forwarder(profile: Profile, path: str, checksum: int, *, is_open: bool
 
         signer = new_key()
         key = new_key()
-        chain = issue_certificate("forwarder", public_key_of(key), signer, [HOST])
+        chain = issue_certificate("forwarder", public_key_of(key), signer, [FORWARDER_ADDRESS])
         chain += authority_certificate(public_key_of(signer), signer)
         before = before._replace(own_certificate=chain.decode(), own_key=key.decode())
     if is_open:

@@ -20,7 +20,13 @@ from typing import Final
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.portability import IS_WINDOWS
-from orchestra.cli.kubeconfig.profiles import HOST, RENEWAL_SECONDS, clients_folder, greeting, load_profile
+from orchestra.cli.kubeconfig.profiles import (
+    FORWARDER_ADDRESS,
+    RENEWAL_SECONDS,
+    clients_folder,
+    greeting,
+    load_profile,
+)
 from orchestra.cli.relay import (
     CHUNK_BYTES,
     LONG_TIMEOUT_SECONDS,
@@ -30,8 +36,8 @@ from orchestra.cli.relay import (
     relay_bytes,
 )
 
-# Longer than clients cache their credentials. So a client that returns after the forwarder has exited runs
-# the plugin first, which starts a new forwarder.
+# Longer than RENEWAL_SECONDS, the time for which clients cache their credentials. So a client that returns
+# after the forwarder has exited runs the plugin first, which starts a new forwarder.
 IDLE_SECONDS: Final = 5 * RENEWAL_SECONDS
 
 
@@ -40,6 +46,7 @@ def has_living_clients(path: str) -> bool:
     if IS_WINDOWS:
         # There the plugin's parent is the launcher of a virtual environment, and the client is unknown.
         return True
+    # This folder has an empty file for each such process, named by its pid.
     folder = clients_folder(path)
     found = False
     with contextlib.suppress(FileNotFoundError):
@@ -53,7 +60,13 @@ def has_living_clients(path: str) -> bool:
 
 
 class Forwarder(MasterRelay):
-    """The relay for one profile."""
+    """The relay for one profile.
+
+    The base class accepts connections, calls `_serve` for each, and stops when `_should_keep_running` returns
+    False. It keeps the open connections in `_connections`, and the time when the last one ended in
+    `_used_at`. Its `_choose_master` probes the masters, and returns an address ("" if none answers) and a
+    description of the problem. `_assign_master` also records that address for the current connection.
+    """
 
     def __init__(self, path: str) -> None:
         self._path = path
@@ -62,7 +75,7 @@ class Forwarder(MasterRelay):
 
     async def run(self) -> None:
         """Serves until it is idle, or its profile is gone or has another port. Raises: OSError."""
-        with socket.create_server((HOST, self._profile.port)) as listener:
+        with socket.create_server((FORWARDER_ADDRESS, self._profile.port)) as listener:
             await self.serve(listener)
 
     def _should_keep_running(self) -> bool:
@@ -80,6 +93,7 @@ class Forwarder(MasterRelay):
 
     async def _serve(self, client: socket.socket) -> None:
         loop = asyncio.get_running_loop()
+        # The plugin sends this line to check that the port belongs to the forwarder of its own profile.
         hello = greeting(self._path)
         # A broken connection is not logged here: the client reports it, or retries.
         with client, contextlib.suppress(OSError):
@@ -165,7 +179,8 @@ class _Tls:
 
 
 async def _main(path: str) -> None:
-    # A master trusts local processes of its own user. The mark exempts this one, which any user can reach.
+    # A master admits local processes of its own system user without credentials. Any user can connect through
+    # this process, so it marks itself, by a resource limit that the master reads, as not to be trusted so.
     with marked_as_relay():
         await Forwarder(path).run()
 

@@ -17,7 +17,13 @@ from typing import Any, Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.portability import IS_WINDOWS
-from orchestra.cli.kubeconfig.profiles import HOST, RENEWAL_SECONDS, clients_folder, greeting, load_profile
+from orchestra.cli.kubeconfig.profiles import (
+    FORWARDER_ADDRESS,
+    RENEWAL_SECONDS,
+    clients_folder,
+    greeting,
+    load_profile,
+)
 
 API_GROUP: Final = "client.authentication.k8s.io"
 # A kubeconfig sets this variable to the version of the ExecCredential that it expects. Kubeconfigs written by
@@ -45,7 +51,7 @@ def ask_forwarder(path: str, port: int, seconds: float = _WAIT_SECONDS) -> str |
     with socket.socket() as connection:
         # Windows retries a connection to a closed port for seconds.
         connection.settimeout(0.5)
-        if connection.connect_ex((HOST, port)):
+        if connection.connect_ex((FORWARDER_ADDRESS, port)):
             return None
         connection.settimeout(seconds)
         try:
@@ -59,7 +65,9 @@ def ask_forwarder(path: str, port: int, seconds: float = _WAIT_SECONDS) -> str |
             why = "it is no forwarder of this cluster"
         except OSError:
             why = "it does not answer"
-    raise PortTaken(f"a program listens on {HOST}:{port}, and {why}: run `orchestra config kubeconfig` again")
+    raise PortTaken(
+        f"a program listens on {FORWARDER_ADDRESS}:{port}, and {why}: run `orchestra config kubeconfig` again"
+    )
 
 
 def _start_forwarder(path: str) -> None:

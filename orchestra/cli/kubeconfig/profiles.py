@@ -15,7 +15,7 @@ from orchestra.base.errors import OrchestraError
 # The folder of the profiles.
 FOLDER: Final = "~/.orchestra/kubeconfig"
 # The address on which forwarders listen.
-HOST: Final = "127.0.0.1"
+FORWARDER_ADDRESS: Final = "127.0.0.1"
 # The credentials expire after this time. The client then runs the plugin again, which restarts a forwarder
 # that has died.
 RENEWAL_SECONDS: Final = 60

@@ -2,8 +2,8 @@
 
 The command only writes a `Reboot` record into an annotation of each Node, and then watches it. A controller
 in the leading master (control plane server) does the work, so a reboot continues after the command has ended.
-The record passes through the stages Waiting, Draining, Rebooting and Returning, and ends as Done, Failed or
-Cancelled.
+The record passes through the stages Waiting (for its turn), Draining, Rebooting and Returning (until the
+node's workloads are ready again). It ends as Done, Failed or Cancelled, which `stages.ENDED` lists.
 """
 
 import asyncio
@@ -44,6 +44,7 @@ async def _select_nodes(session: Session) -> Sequence[core.Node]:
             raise UsageError("--all cannot be used with names or --selector")
         nodes = list((await session.client.list(NODE, "")).items)
     else:
+        # This fetches the nodes that the arguments or --selector name. The string is for its error message.
         found = await find_nodes(session, "node reboot")
         found.raise_failures()
         nodes = list(found.objects)
@@ -100,7 +101,8 @@ async def _request_reboots(session: Session, nodes: Sequence[core.Node]) -> None
 
     def change(reboot: Reboot | None) -> Reboot:
         if reboot is None or reboot.stage in stages.ENDED:
-            reboot = Reboot(secrets.token_hex(4), since=session.now_ns() // NS_PER_SECOND)
+            reboot = Reboot(id=secrets.token_hex(4), since=session.now_ns() // NS_PER_SECOND)
+        # `automatic` marks a reboot that the masters have started by themselves.
         return replace(reboot, force=reboot.force or session.options.force, automatic=False)
 
     if unable := [node for node in nodes if why_cannot_reboot(node)]:
@@ -187,6 +189,7 @@ def _status_row(node: core.Node, now_ns: int) -> list[str]:
     if why_cannot_reboot(node):
         required = "<unknown>"
     else:
+        # A node needs a reboot when its package manager asks for one.
         required = "yes" if needs_reboot(node) else "no"
     if (reboot := reboot_of(node)) is None:
         return [name_of(node), required, "<none>", "<none>", why_cannot_reboot(node)]

@@ -1,7 +1,8 @@
 """The authoritative data of cluster DNS: the cluster's domain, and the PTR records of its addresses.
 
 `responder.py` looks up every question here first. Records are built on demand from the catalog, the node's
-copy of all Services and EndpointSlices, in which a Service's key is (namespace, name).
+copy of all Services and EndpointSlices, in which a Service's key is (namespace, name). A `Name` is the tuple
+of a DNS name's labels, and a *packed* IP address is its 4 or 16 bytes.
 
 Each answer comes with its *dependency*, by which the caller invalidates cached replies: a Service's key, a
 namespace, a packed IP address, or None for an answer that never changes.
@@ -47,11 +48,14 @@ T = TypeVar("T")
 class Zone:
     """Answers questions about the cluster's names from the catalog of Services.
 
-    When the cluster's domain or its pod and Service CIDRs change, the caller creates a new Zone.
+    `own_address` is the IP address of this DNS server. When the cluster's domain or its pod and Service CIDRs
+    change, the caller creates a new Zone.
     """
 
     def __init__(self, catalog: ServiceCatalog, network: wire.ClusterNetwork, own_address: str) -> None:
         self._catalog = catalog
+        # Its `hosts_of` returns a Service's ready endpoints by host name. Its `owners` returns the (Service,
+        # host name) pairs that have an address, and its `service_changed` the addresses that are affected.
         self._hosts = HostIndex(catalog)
         self._domain = parse_name(network.domain or DEFAULT_DOMAIN)
         self._ranges = [

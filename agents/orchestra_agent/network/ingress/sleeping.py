@@ -1,9 +1,10 @@
 """The ingress proxy's part in scale to zero: it holds requests, and measures how long Services are idle.
 
-A Service is asleep while its workload is scaled to zero, and waking it means asking the leading master to
-scale the workload up. `request_holder.py` holds the requests meanwhile. The idle times, by which the master
-decides to scale down, come from HAProxy's request counters.
+A Service is asleep while its workload is scaled to zero, and waking it means asking the master that runs the
+controllers to scale the workload up. `request_holder.py` holds the requests meanwhile. The idle times, by
+which that master decides to scale down, come from HAProxy's request counters.
 
+A route sends HTTP requests to a `ServicePort`, which is a Service's namespace, name and port number.
 `manager.py` imports this module with the first route to a Service that can sleep.
 """
 
@@ -28,8 +29,8 @@ from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 
 log = get_logger("agent.proxy")
 
-# HAProxy does not announce the end of a request, so its counters are polled while any watched Service is
-# awake. The pause is one second, or 100 times the CPU time of a reading if that is longer.
+# HAProxy does not announce the end of a request, so its counters are polled while any Service in `_watched`
+# is awake. The pause is one second, or 100 times the CPU time of a reading if that is longer.
 _PAUSE_S = 1.0
 _PAUSE_FACTOR = 100
 _PAUSE_S_MAX = 30.0
@@ -38,7 +39,9 @@ _PAUSE_S_MAX = 30.0
 class SleepingRoutes:
     """Implements scale to zero for the HAProxy whose files are in `folder`.
 
-    `counters` reads that HAProxy's request counters. `changed` is called to request a new `extend_config`.
+    `waker` sends the master the requests to wake a Service, and the idle times. `catalog` is the node's copy
+    of all Services and EndpointSlices. `counters` reads that HAProxy's request counters. `changed` is called
+    to request a new `extend_config`.
     """
 
     def __init__(
@@ -49,6 +52,7 @@ class SleepingRoutes:
         counters: Callable[[], Awaitable[RequestCounters | None]],
         changed: Callable[[], None],
     ) -> None:
+        # Limits the number of held connections, and keeps calling `_wake` for their Services.
         self.held_connections = HeldConnections(self._wake)
         self.holder = RequestHolder(folder, self.held_connections, changed)
         self._waker = waker
@@ -61,6 +65,7 @@ class SleepingRoutes:
         self._last_use = LastUseTracker()
         self._reading = asyncio.Lock()
         self._reader: asyncio.Task[None] | None = None
+        # The waker reports the shortest idle time that any such source returns.
         waker.add_source(self.idle_ms)
 
     def extend_config(
@@ -76,6 +81,7 @@ class SleepingRoutes:
         if self._is_any_awake() and (self._reader is None or self._reader.done()):
             self._reader = asyncio.create_task(self._read_while_awake())
         asleep = {"/".join(key) for key in sleepable.values() if catalog.is_asleep(key)}
+        # This leaves out the endpoints of pods that do not listen on their port yet.
         return self.holder.prepare(desired, _with_service_names(sleepable), asleep)
 
     def close(self) -> None:
@@ -95,8 +101,8 @@ class SleepingRoutes:
         return {each: int((now - used_at[each]) * 1000) for each in routed if each in used_at}
 
     def _wake(self, service: str) -> None:
-        # Check the catalog again, because the holder learns that a Service is awake only at the next
-        # reconciliation.
+        # Check the catalog again, because the holder learns that a Service is awake only at the next call of
+        # `extend_config`.
         namespace, _, name = service.partition("/")
         if self._catalog.is_asleep((namespace, name)):
             self._waker.wake(service)

@@ -49,6 +49,7 @@ def validate_field_ref(
     map_entry = _MAP_ENTRY_REFERENCE.fullmatch(selector.fieldPath)
     if map_entry is not None:
         map_name, key = map_entry.groups()
+        # `qualified_name` returns an error message, or None for a valid key.
         problem = names.qualified_name(key.lower() if map_name == "annotations" else key)
         if problem is not None:
             errors.invalid(item_path, selector.fieldPath, problem)
@@ -73,6 +74,8 @@ def validate_resource_field_ref(errors: FieldErrors, selector: core.ResourceFiel
         errors.not_supported(f"{path}.resource", selector.resource, _RESOURCE_FIELDS)
     elif "/" in name:
         errors.lenient.not_supported(f"{path}.resource", selector.resource, _RESOURCE_FIELDS)
+    # A Quantity message holds its text in `string`. `errors.quantity` parses that, or reports an error and
+    # returns None.
     divisor = errors.quantity(f"{path}.divisor", selector.divisor.string) if selector.divisor.string else None
     divisors = ("1m", "1") if name == "cpu" else _BYTE_DIVISORS
     if divisor and section in ("limits", "requests") and str(divisor) not in divisors:

@@ -176,6 +176,7 @@ def validate_job_selector(errors: FieldErrors, job: batch.Job) -> None:
     if job.spec.manualSelector:
         if not job.spec.HasField("selector"):
             errors.required("spec.selector", "when manualSelector is true")
+    # `generated_labels` are the labels with the Job's name and uid that its template gets by default.
     elif not selector_from(selector).matches(jobs.generated_labels(job)):
         errors.invalid("spec.selector", selector, "is generated: leave it out, or set manualSelector: true")
         return
@@ -199,6 +200,7 @@ def validate_job_update(errors: FieldErrors, new: batch.Job, old: batch.Job) -> 
                 "can only change together with parallelism, to the same value",
             )
     is_idle = old.spec.suspend and not old.status.active
+    # `same_template` also accepts templates that differ but result in equal pods once defaults are set.
     if new.spec.template == old.spec.template or same_template(new.spec.template, old.spec.template):
         return
     if not (is_idle and _immutable_pod_spec(new) == _immutable_pod_spec(old)):
@@ -206,7 +208,7 @@ def validate_job_update(errors: FieldErrors, new: batch.Job, old: batch.Job) -> 
 
 
 def _immutable_pod_spec(job: batch.Job) -> core.PodSpec:
-    """Returns the pod spec without scheduling directives and resources.
+    """Returns the pod spec with all defaults, but without scheduling directives and resources.
 
     A queueing controller may change those while the Job is suspended and has no active pods.
     """
