@@ -191,7 +191,7 @@ class MachineUsage:
     disk_free_bytes: int
 
 
-def memory() -> tuple[int, int]:
+def total_and_available_memory() -> tuple[int, int]:
     """Returns the machine's total and available memory, in bytes."""
     found = {}
     with open("/proc/meminfo") as lines:
@@ -232,7 +232,7 @@ class LoadMeter:
         share = (busy - self._busy) / (total - self._total) if total > self._total else 0.0
         self._busy = busy
         self._total = total
-        total, free = memory()
+        total, free = total_and_available_memory()
         return MachineUsage(
             int(share * 1000 * (os.cpu_count() or 1)),
             total - free,

@@ -1,7 +1,7 @@
 """Node-pressure eviction: measures the machine, checks the thresholds, and ranks the pods to evict.
 
 `pods/managers/evictions.py` calls it, and carries out the evictions. A `settings` parameter has the user's
-thresholds from `parse_thresholds`; other signals get defaults.
+thresholds from `parse_thresholds`. A signal for which the user has set none gets a default threshold.
 
 Source: Kubernetes, "Node-pressure Eviction"; pkg/kubelet/eviction (thresholds, ranking, messages).
 """
@@ -19,7 +19,7 @@ from orchestra.objects.pods.resources import pod_amounts
 from orchestra.objects.pods.static_pods import is_static
 from orchestra.objects.quantity import parse_quantity, quantity_of_bytes
 from orchestra.pb import core
-from orchestra_agent.node.facts import memory
+from orchestra_agent.node.facts import total_and_available_memory
 
 MIB = 1 << 20
 # Pods with at least this priority are critical and never evicted.
@@ -69,7 +69,7 @@ def pids_max(proc: Path = Path("/proc/sys/kernel")) -> int:
 
 def measure(data_dir: Path) -> PressureReading:
     """Reads the machine's capacity and what is available. It makes only five small reads."""
-    total, free = memory()
+    total, free = total_and_available_memory()
     disk = os.statvfs(data_dir)
     pids = pids_max()
     # The fourth word has the form RUNNING/TOTAL, and counts threads.
@@ -150,7 +150,8 @@ def shortages(
 ) -> list[Shortage]:
     """Returns the thresholds that are met, with memory first because it is the most urgent.
 
-    `percent` scales all thresholds.
+    `percent` scales all thresholds. With more than 100, a caller checks that there is room to spare before it
+    ends a pressure condition early.
     """
     found = []
     for signal in EvictionSignal:
@@ -181,6 +182,7 @@ def request_of(pod: core.Pod, resource: str) -> int:
     spec = core.PodSpec(
         initContainers=pod.spec.initContainers, containers=pod.spec.containers, resources=pod.spec.resources
     )
+    # The calls return a pod's effective requests, by resource name.
     return pod_amounts(pod.spec)[resource] if pod_amounts(spec).get(resource) else 0
 
 

@@ -1,7 +1,8 @@
 """Finds the URLs at which HTTPRoutes lead to Services, for the applications in the dashboard's overview.
 
-It reads only the Gateway API objects and their status, so it works with any Gateway controller. These are
-custom resources, and so are handled as JSON data. `publisher.py` runs it while the overview has viewers.
+An "application" is a top-level workload, or a pod without one. This module reads only the Gateway API objects
+and their status, so it works with any Gateway controller. These are custom resources, and so are handled as
+JSON data, which `content_of` returns. `publisher.py` runs it while the overview has viewers.
 """
 
 import asyncio
@@ -97,6 +98,8 @@ class GatewayRoutes:
 
     async def run(self) -> None:
         """Watches Gateways and HTTPRoutes until it is cancelled."""
+        # This calls `_follow` with an informer for each of the kinds that is installed, in a task named
+        # "routes". It starts over whenever the CustomResourceDefinition of one of them changes.
         await run_with_caches(self._objects, (GATEWAY, HTTP_ROUTE), "routes", self._follow)
 
     async def _follow(self, caches: Mapping[str, Informer]) -> None:
@@ -106,12 +109,14 @@ class GatewayRoutes:
         self._routes = {}
         self._changed("")
         for kind, cache in caches.items():
+            # The handler is first called for all cached objects, with pauses that let other tasks run.
             await cache.subscribe_in_slices(self._gateway_changed if kind == GATEWAY else self._route_changed)
         self.synced.set()
         # Keeps the subscriptions until this task is cancelled.
         await asyncio.Event().wait()
 
     def _gateway_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        # `latest` returns `new`, or `old` after a deletion.
         metadata = latest(old, new).metadata
         before = self._gateways.pop((metadata.namespace, metadata.name), None)
         if new is not None:
@@ -135,8 +140,10 @@ class GatewayRoutes:
         for name in sorted(name for name, route in routes.items() if route.paths.keys() & services):
             path = min(path for service, path in routes[name].paths.items() if service in services)
             for listener in self._listeners_of(routes[name]):
+                # The host name that matches what both the listener's and the route's match, or None.
                 for host in (intersection(listener.hostname, each) for each in routes[name].hostnames):
                     if host is not None and "*" not in host:
+                        # An IngressRoute is a host and a path. It is used here only to format the URL.
                         route = IngressRoute(
                             host or listener.address, path, service="", has_tls=listener.has_tls
                         )

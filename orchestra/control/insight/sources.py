@@ -1,7 +1,9 @@
 """The inputs of the Insight service that come from other parts of the leading master.
 
-The Insight service answers the dashboard, `orchestra why` and `orchestra doctor`. The master fills these
-records when it assembles its control plane. The overview, the route checks and the explanations read them.
+The leading master is the one that runs the controllers. Its Insight service answers the dashboard,
+`orchestra why` and `orchestra doctor`. The master fills these records when it assembles its control plane.
+They are read to build the dashboard's overview of the cluster, to check Ingresses, Gateways and Services for
+faults, and to explain why requests do not reach their pods.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -30,11 +32,11 @@ class MastersInfo:
 
 @dataclass(frozen=True, slots=True)
 class InsightSources:
-    """The parts of the control plane that the overview and the explanations read."""
+    """The parts of the control plane that the Insight service reads."""
 
-    # Holds the sessions of the nodes' agents, and the leader's informers.
+    # Holds the connections of the nodes' agents to this master, and this master's informers.
     hub: AgentHub
     # An index of the pods that each label selector matches.
     selections: PodSelectorIndex
-    # Returns the state of the Ingress and Gateway controllers, or None if the cluster has had no routes yet.
+    # Returns the state of the Ingress and Gateway controllers, or None if they have not been needed yet.
     edge: "Callable[[], Edge | None]"

@@ -40,7 +40,7 @@ _REMEDIES = {
 
 
 class Bucket:
-    """A BackupDestination that is a folder in an S3 bucket."""
+    """A folder in an S3 bucket. It implements the protocol BackupDestination of `destinations.py`."""
 
     def __init__(self, client: S3Client, address: BucketAddress) -> None:
         self._client = client
@@ -48,6 +48,7 @@ class Bucket:
 
     async def sizes(self) -> dict[str, int]:
         """Lists the folder page by page, and returns the size of each object by name."""
+        # The folder within the bucket. It is empty or ends in a slash.
         prefix = self._address.prefix
         query = {"list-type": "2", "prefix": prefix, "delimiter": "/"}
         found: dict[str, int] = {}
@@ -172,7 +173,8 @@ async def _read_body(response: aiohttp.ClientResponse) -> bytes:
 
 
 async def _error_text(response: aiohttp.ClientResponse) -> str:
-    # Only the error code is shown, because the rest may repeat the request with its token.
+    # Only the error code is shown, because the rest may repeat the request, including the session token of
+    # the S3 credentials.
     match = re.search(rb"<Code>(\w{1,80})</Code>", await _read_body(response))
     code = match[1].decode() if match else f"{response.status} {response.reason}"
     return f"{code}: {_REMEDIES[code]}" if code in _REMEDIES else code

@@ -29,7 +29,7 @@ class CostLimitExceeded(EvalError):
 
 
 class OutOfBudget(EvalError):
-    """The evaluations that share a budget have used it up."""
+    """Several evaluations, such as those of one object's validation rules, exceed their joint cost limit."""
 
     def __init__(self) -> None:
         super().__init__(

@@ -1,7 +1,11 @@
 """Parses the bytes of a manifest, a patch or a similar file into documents, whether it is YAML or JSON.
 
 Time and memory are bounded for any input: the size is checked before parsing, and the size of a YAML alias is
-counted before it is expanded. A `Budget` tracks how much of these limits is left.
+counted before it is expanded. A `Budget` tracks how many more values a document may have, and how much more
+aliases may expand to.
+
+A `Document` has the `root` of its tree of values, which is None if the document cannot be parsed. Its
+`problems` are its syntax errors, each a `TreeProblem`.
 """
 
 from collections.abc import Iterator
@@ -26,6 +30,7 @@ def read_documents(data: bytes, budget: Budget) -> Iterator[Document]:
             f"the text is longer than the {BYTES_MAX} bytes ({BYTES_MAX // 2**20} MiB) "
             "that a manifest may be: split it into several files",
         )
+    # The data may be in UTF-8, UTF-16 or UTF-32.
     text = decode_text(data)
     if not looks_like_json(text):
         yield from read_yaml(text, budget)

@@ -1,7 +1,10 @@
 """Defaults and validation for admission webhooks, and for the match rules that admission policies share.
 
-The strategies of admissionregistration.k8s.io call it. CustomResourceDefinitions (for conversion webhooks)
-and APIServices reuse the rules for client configurations and Service references.
+The API server calls it for the kinds of admissionregistration.k8s.io. CustomResourceDefinitions (for
+conversion webhooks) and APIServices reuse the rules for client configurations and Service references.
+
+A `path` is a field's path in error messages, and `with_paths` pairs each item of a list with its path. Each
+function in `names` checks one syntax, and returns an error message or None.
 """
 
 from collections.abc import Iterable, Sequence
@@ -61,6 +64,7 @@ def set_resources_defaults(match: admission.MatchResources) -> None:
 def set_client_defaults(client: "WebhookClientConfig | apiregistration.APIServiceSpec") -> None:
     """Sets the default port in the `service` of a webhook's client configuration or an APIService's spec."""
     if client.HasField("service"):
+        # This works like `default_if_unset`, but for an integer field.
         set_if_absent(client.service, "port", 443)
 
 
@@ -159,7 +163,7 @@ def _validate_service_path(errors: FieldErrors, text: str, path: str) -> None:
 def validate_match_conditions(
     errors: FieldErrors, conditions: Sequence[admission.MatchCondition], path: str
 ) -> None:
-    """Checks the conditions of a webhook or a policy."""
+    """Checks the matchConditions of a webhook or an admission policy."""
     if len(conditions) > _CONDITIONS_MAX:
         errors.too_many(path, len(conditions), _CONDITIONS_MAX)
     seen = set[str]()
@@ -170,7 +174,10 @@ def validate_match_conditions(
 
 
 def validate_expressions(errors: FieldErrors, obj: "ApiObject") -> None:
-    """Compiles the CEL expressions of a policy or a webhook configuration. CEL is loaded only if needed."""
+    """Compiles the CEL expressions of an admission policy or a webhook configuration.
+
+    The CEL library is loaded only if needed.
+    """
     # A policy, which has no `webhooks` field, always has expressions.
     has_expressions = not hasattr(obj, "webhooks") or any(hook.matchConditions for hook in obj.webhooks)
     # `errors.compiles` is the caller's choice of whether CEL is compiled at all.
@@ -201,6 +208,7 @@ def _validate_match_fields(
 
 
 def _validate_rule(errors: FieldErrors, rule: admission.RuleWithOperations, path: str) -> None:
+    # Each list that `check_wildcard_list` checks must not be empty, and may have "*" only as its sole item.
     check_wildcard_list(errors, f"{path}.operations", rule.operations, "operations")
     for item_path, operation in with_paths(f"{path}.operations", rule.operations):
         check_supported(errors, item_path, operation, ("*", "CONNECT", "CREATE", "DELETE", "UPDATE"))

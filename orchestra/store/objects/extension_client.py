@@ -75,7 +75,7 @@ class FailureCause(Enum):
     NO_ENDPOINTS = auto()
     # The Service's workload is scaled to zero, and a routine call does not wake it.
     ASLEEP = auto()
-    # The agent of the pod's node is not connected, or the cluster has no leader.
+    # The agent of the pod's node is not connected, or no master is the leader, to which the agents connect.
     NO_AGENT = auto()
     # The name does not resolve, nothing listens, or the connection has ended early.
     REFUSED = auto()
@@ -152,7 +152,7 @@ class ExtensionTransport(Protocol):
 
 
 class ExtensionClient:
-    """Calls extension servers. All ObjectStores of a master share one client."""
+    """Calls extension servers. A master has only one such client."""
 
     def __init__(self) -> None:
         # None until the master attaches a transport, which it does before it serves requests.
@@ -186,7 +186,7 @@ class ExtensionClient:
     ) -> ExtensionResponse:
         """Calls `ExtensionTransport.send`, and adds the method and the URL to its errors."""
         # Give up this request's seat in API Priority and Fairness, because the other server may hang, or may
-        # call the API itself.
+        # call the API itself. The context variable holds the flow control state of the current API request.
         CURRENT_FLOW_ACCOUNT.get().release_seat()
         try:
             return await self._require_transport().send(

@@ -1,7 +1,8 @@
 """Queues the agent's reports to the master while no master is connected, and sends them in batches.
 
-All parts of the agent add to the one `AgentOutbox` of their session, which is the gRPC stream to the leading
-master. `stream.py` calls `send`. The messages are defined in `agent_v1.proto`.
+All parts of the agent add to the one `AgentOutbox` of their session, which is the gRPC stream to the leader
+(the master that runs the controllers). `stream.py` calls `send`. The messages are defined in
+`agent_v1.proto`.
 
 A receipt saves work when the agents of a large cluster reconnect. It is a digest with which the leader
 confirms that it has stored all pod statuses that the agent has reported. If no pod has changed since, the
@@ -51,7 +52,7 @@ class AgentOutbox:
         # seconds until then are reserved for critical pods.
         self._shutdown: tuple[float, float] | None = None
         self._shutdown_sent = False
-        # The newest encoded report of the ingress proxy. It is sent again on every new stream.
+        # The newest encoded report of the node's HTTP proxy for Ingresses. Every new stream sends it again.
         self._proxy: bytes | None = None
         self._proxy_sent = False
         self._loads: deque[wire.LoadReport] = deque(maxlen=_LOAD_REPORTS_MAX)
@@ -135,7 +136,10 @@ class AgentOutbox:
         self._changed.set()
 
     def report_disks(self, report: wire.DiskReport) -> None:
-        """Queues the free space in the StorageClasses' folders, in place of an older unsent report."""
+        """Queues the free space in the node's folders in which StorageClasses create volumes.
+
+        The report replaces an older unsent one.
+        """
         self._disks = report
         self._changed.set()
 
@@ -156,7 +160,10 @@ class AgentOutbox:
         self._changed.set()
 
     def report_idle(self, query: int, idle_ms: Mapping[str, int]) -> None:
-        """Queues the answer to the IdleQuery with the id `query`: each Service's time without use."""
+        """Queues the answer to a master's IdleQuery, which asks how long Services have been without traffic.
+
+        `query` is the id of that message.
+        """
         self._idle.append(wire.IdleReport(id=query, idle_ms=idle_ms))
         self._changed.set()
 

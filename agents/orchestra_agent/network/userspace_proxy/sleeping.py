@@ -1,13 +1,16 @@
 """The userspace proxy's part in scaling to zero (docs/scale-to-zero.md).
 
-A Service *sleeps* while its workload is scaled to zero. The proxy then holds its TCP connections and UDP
-datagrams, asks the leading master to wake it, and delivers them once a pod listens. The proxy also reports
-how long each Service has been idle.
+This proxy runs in the agent's process, and forwards the traffic of Services that nftables rules cannot serve.
 
-A port is represented by its balancer. Its *gate* tracks whether traffic must be held, and holds the TCP
-connections; datagrams are queued here. A gate `is_asleep` while the port has no endpoint, `is_shut` until an
-endpoint accepts connections, and `holds` traffic until this module releases it. `proxy.py` loads this module
-for the first Service that can sleep.
+A Service *sleeps* while its workload is scaled to zero. The proxy then holds its TCP connections and UDP
+datagrams, asks the master to wake it, and delivers them once a pod listens. The proxy also reports how long
+each Service has been idle.
+
+A port is represented by its `PortBalancer`, which spreads traffic over the endpoints. Its `route` has the
+Service and the endpoints' addresses, and `used_at` is the event loop time of its last traffic, or 0. Its
+*gate* tracks whether traffic must be held, and holds the TCP connections; datagrams are queued here. A gate
+`is_asleep` while the port has no endpoint, `is_shut` until an endpoint accepts connections, and `holds`
+traffic until this module releases it. `proxy.py` loads this module for the first Service that can sleep.
 """
 
 import asyncio
@@ -67,6 +70,7 @@ class SleepingPorts:
         self._datagrams: dict[PortBalancer, _Datagrams] = {}
         # The sum of the sizes of all held datagrams.
         self._size = 0
+        # The waker calls `idle_ms` when it reports idle times to the master.
         waker.add_source(self.idle_ms)
 
     def update(self, port: PortBalancer, *, sleeps: bool) -> None:
@@ -76,6 +80,8 @@ class SleepingPorts:
         """
         if port.gate is None:
             opened = partial(self._release, port)
+            # The gate keeps holding a connection whose client has closed only its own direction, because that
+            # client may still want a response.
             port.gate = ConnectionGate(
                 self.held_connections, "/".join(port.route.service), opened, waits_for_half_closed=True
             )
@@ -100,6 +106,7 @@ class SleepingPorts:
             held.task = asyncio.create_task(self._deliver(port, held))
         size += OVERHEAD_BYTES
         if held.size + size <= PORT_BYTES_MAX and self._size + size <= _BYTES_MAX:
+            # `hold_s` is the longest time, in seconds, for which traffic is held.
             held.queue.append(_Datagram(self._now() + self.held_connections.hold_s, size, send))
             held.size += size
             self._size += size

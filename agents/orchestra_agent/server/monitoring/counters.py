@@ -203,7 +203,7 @@ def _totals(*parts: ResourceUsage) -> dict[str, int]:
 
 
 def _node_counters(data_dir: Path) -> dict[str, int]:
-    total, available = facts.memory()
+    total, available = facts.total_and_available_memory()
     disk = os.statvfs(data_dir)
     values = {
         "cores": facts.cpu_count(),

@@ -60,7 +60,7 @@ async def agent_metrics(name: str, runtime: Runtime, registry: PodRegistry) -> M
     metrics.gauge("kubelet_node_name", "The node's name; always 1.", 1, node=name)
     metrics.gauge("machine_cpu_cores", "Processors that may be used.", facts.cpu_count())
     metrics.gauge("machine_memory_bytes", "All of the machine's memory.", facts.memory_bytes())
-    total_bytes, available_bytes = facts.memory()
+    total_bytes, available_bytes = facts.total_and_available_memory()
     metrics.gauge("node_memory_working_set_bytes", _MEMORY, total_bytes - available_bytes)
     add_process_metrics(metrics)
     return metrics

@@ -1,8 +1,8 @@
 """Walks, hashes and checksums a volume's directory tree, for the sender and the receiver of a volume copy.
 
-A pod may be changing the tree meanwhile. So files are reached only through file descriptors, and no symbolic
-link is followed. Each file is described by an `Entry` of trees_v1.proto. Contents are compared in blocks of
-64 KiB, whose hashes are cached on disk between copies.
+A volume is copied from one node to another, and a pod may be changing the tree meanwhile. So files are
+reached only through file descriptors, and no symbolic link is followed. Each file is described by an `Entry`
+of trees_v1.proto. Contents are compared in blocks of 64 KiB, whose hashes are cached on disk between copies.
 """
 
 import contextlib
@@ -43,6 +43,7 @@ class NoSpaceForCopy(OrchestraError):
     """The copy does not fit on the disk."""
 
     def __init__(self, why: str) -> None:
+        # The controller of volume copies recognizes this error by the text NO_ROOM.
         super().__init__(f"{NO_ROOM}: {why}")
 
 
@@ -132,6 +133,7 @@ def _make_item(fd: int, path: bytes, linked: dict[tuple[int, int], bytes]) -> Tr
     first = path
     if status.st_nlink > 1 and not stat.S_ISDIR(status.st_mode):
         first = linked.setdefault((status.st_dev, status.st_ino), path)
+    # A further hard link to a file only names the file's first path, in `same_as`.
     entry = _entry(fd, path, status) if first == path else Entry(path=path, same_as=first)
     return TreeItem(entry, handle_of(fd), status)
 
@@ -156,7 +158,10 @@ def _entry(fd: int, path: bytes, status: os.stat_result) -> Entry:
 
 
 def _split(time_ns: int) -> tuple[int, int]:
-    """Splits a time into an Entry's far seconds and nanoseconds. The first is 0 if an int64 holds all."""
+    """Splits a time into an Entry's `*_far_seconds` and `*_ns` fields.
+
+    The first is 0 unless the time is too far from 1970 for an int64 of nanoseconds.
+    """
     return (0, time_ns) if abs(time_ns) <= _NS_MAX else divmod(time_ns, NS_PER_SECOND)
 
 

@@ -1,6 +1,7 @@
 """TCP socket helpers for Orchestra's own gRPC client and server.
 
-They connect and bind sockets, and query the kernel about a connection's state for the keep-alive.
+They connect and bind sockets, and query the kernel about a connection's state. The keep-alive check, which
+sends HTTP/2 pings, uses that state to tell a slow peer from one that is gone.
 """
 
 import asyncio
@@ -26,7 +27,8 @@ _UPLOAD_BYTES_MIN: Final = 4096
 def connections_max() -> int:
     """Returns how many connections a server accepts: at most 30% of the limit on file descriptors.
 
-    A control-plane process runs three servers, and its write-ahead log needs file descriptors too.
+    A control-plane process runs up to three gRPC servers: for Orchestra's API, for Raft, and for the etcd
+    API. Its write-ahead log needs file descriptors too.
     """
     # Imported here because Windows lacks this module, and clients on Windows use the other functions.
     import resource
@@ -54,7 +56,7 @@ def acknowledges(connected: socket.socket) -> bool:
 def is_uploading(transport: asyncio.BaseTransport) -> bool:
     """Whether much data is queued for a peer that acknowledges it.
 
-    A ping would be delayed behind that data.
+    An HTTP/2 ping would be delayed behind that data.
     """
     import fcntl
     import termios

@@ -3,8 +3,10 @@
 A use *wakes* a workload that was scaled to zero, and keeps a running one from being scaled down. Uses are
 reported by the agents, which hold the connections, and by the API when it proxies a request or a stream.
 
-The *hub* (`orchestra.control.agents.hub`) serves the agents' sessions. Controllers must not import it, so the
-hub and the controller share one `ServiceUse` and each set their callbacks on it.
+The leading master is the one that runs the controllers. Its *hub* (`orchestra.control.agents.hub`) serves the
+sessions (gRPC streams) of the nodes' agents, and sends them *updates*: the changes of objects such as
+Services and their endpoints. Controllers must not import the hub, so the hub and the controller share one
+`ServiceUse` and each set their callbacks on it.
 """
 
 import asyncio
@@ -19,7 +21,7 @@ from orchestra.pb import core
 
 
 class SurveyOutbox(Protocol):
-    """The queue of outgoing messages to one agent, through which the controller "surveys" idle times."""
+    """The queue of messages to one agent. The controller uses it to ask how long Services have been idle."""
 
     def send(self, message: agent.MasterMessage) -> None:
         """Queues a message."""
@@ -37,12 +39,14 @@ class ServiceUse:
     """
 
     def __init__(self, scale_to_zero_index: ScaleToZeroIndex | None = None) -> None:
+        # The index of the workloads that are scaled to zero or may be, and of their Services.
         self._scale_to_zero_index = scale_to_zero_index
         # The hub sets this event when this master stops being the leader.
         self.closed = asyncio.Event()
         # Provided by the hub. Returns, by node name, the agents that have applied their initial updates.
         self.agent_outboxes: Callable[[], Mapping[str, SurveyOutbox]] = dict
-        # Provided by the hub. Returns how much longer than in a small cluster an update may take to be sent.
+        # Provided by the hub, which limits the rate of its messages. Returns the extra time that an update
+        # may therefore need to reach the last agent. It is 0 in a small cluster.
         self.delay_ms: Callable[[], int] = lambda: 0
         # Provided by the controller. The hub calls it with a node's report of idle times, or with None when
         # the node's session ends.

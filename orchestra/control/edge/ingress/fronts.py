@@ -1,9 +1,11 @@
 """Maintains what all Ingresses share: the proxies' ports 80 and 443, the default certificate, and a Service.
 
-A front is a port on which the nodes' proxies listen. The two fronts are in the route table only while
-Orchestra serves at least one Ingress. The Service gives them a load-balancer address, and exists only if the
-cluster has a pool of such addresses. `controllers.py` runs the reconciler. `Edge` is the state that the
-controllers of HTTP routing share, including the route table, which the leader sends to the proxies.
+Each node can run an HTTP proxy, and a front is a port on which these proxies listen. The two fronts are in
+the route table only while Orchestra serves at least one Ingress. The Service gives them a load-balancer
+address, and exists only if the cluster has a pool of such addresses. `controllers.py` runs the reconciler.
+
+`Edge` is the state that the controllers of HTTP routing share. It includes the route table, which is sent to
+the proxies, and `front_services`, which writes Services like this one and their EndpointSlices.
 """
 
 from collections.abc import Callable
@@ -50,6 +52,7 @@ class FrontsReconciler:
     """Maintains the fronts, the Secret and the Service. Its only keys are SECRET_KEY and SERVICE_KEY."""
 
     def __init__(self, edge: Edge) -> None:
+        # The random number generator adds jitter to the delays of retries.
         self.queue: WorkQueue[Key] = WorkQueue(rng=edge.context.objects.rng)
         self.informers = (*edge.front_services.informers, edge.secrets.informer)
         self._edge = edge
@@ -66,7 +69,9 @@ class FrontsReconciler:
         edge = self._edge
         return [
             edge.secrets.informer.subscribe(self._secret_changed),
+            # The Service's endpoints are the nodes that serve the fronts. This signals that they may differ.
             edge.front_status_changed.subscribe(lambda fronts: self.queue.add(SERVICE_KEY)),
+            # The default ServiceCIDR records the pool of load-balancer addresses.
             edge.context.informers.of(SERVICE_CIDR).subscribe(lambda old, new: self.queue.add(SERVICE_KEY)),
             edge.context.informers.of(SERVICE).subscribe(self._service_changed),
             *edge.front_services.subscribe(self._own_service_changed),
@@ -94,12 +99,14 @@ class FrontsReconciler:
         """Puts the fronts and the default certificate into the route table, or removes them."""
         if self._is_needed:
             certificates = [self.default_certificate().certificate]
-            # With the creation time 0, this definition wins over that of any Gateway for the same ports.
+            # SourceRoutes is all that one owner puts into the table. The older owner wins a conflict, so with
+            # the creation time 0, these fronts win over those of any Gateway for the same ports.
             self._edge.table.put(SourceRoutes(_SOURCE, 0, fronts=_FRONTS, certificates=certificates))
         else:
             self._edge.table.remove(_SOURCE)
 
     def _secret_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        # `latest` returns `new`, or `old` after a deletion.
         if self._is_needed and key_of(latest(old, new)) == SECRET_KEY:
             if new is None:
                 self._fallback_secret = _self_signed_secret()

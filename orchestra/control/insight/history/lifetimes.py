@@ -3,7 +3,11 @@
 The dashboard's history has "marks" (records of events and changes) and "series" of usage samples. It
 identifies objects by name, and a name can pass to another tenant. So `queries.py` compares each mark and each
 series with the creation of the namespace or the object that has the name now. This needs no purge, which a
-master could miss, and it covers the marks that reach the leader after the deletion.
+master could miss, and it covers the marks that reach the leader (the master that runs the controllers) after
+the deletion.
+
+A mark's `subject` is the object that it is about. Its `revision` is the resourceVersion of the object from
+which it was made.
 """
 
 from typing import NamedTuple
@@ -53,13 +57,17 @@ class Lifetimes:
         return mark.time >= creation.time + 1
 
     async def samples(self, series: UsageSeries | None, namespace: str, since: float, until: float) -> bytes:
-        """Returns the packed samples of a time span, without those of an earlier namespace of this name."""
+        """Returns the samples of a time span, without those of an earlier namespace of this name.
+
+        The result is a row of binary records of a fixed size, one for each sample.
+        """
         if series is None:
             return b""
         if namespace:
             creation = await self._creation(namespace)
             if creation is None:
                 return b""
+            # An old sample may merge several measurements. Skip those that include any up to the creation.
             since = max(since, series.first_after(creation.time))
         return series.between(since, until)
 
@@ -68,6 +76,7 @@ class Lifetimes:
         subject = mark.subject
         if not mark.fields:
             return
+        # The kind with this API group and name, or None if the cluster does not have it.
         kind = self._objects.kinds.in_group(subject.group, subject.kind)
         if kind is not None:
             key = kind.key(subject.namespace, subject.name).encode()

@@ -1,10 +1,11 @@
 """Reads the files in conda packages, and adapts them to the path at which a host will have them.
 
-`orchestra fleet` uses this to repack conda-forge's Python for hosts that have no suitable Python. A conda
-package contains a "placeholder" wherever a file has to name the installation's path, its "prefix".
+`orchestra fleet`, which installs a cluster on hosts over SSH, uses this to repack conda-forge's Python for
+hosts that have no suitable Python. A conda package contains a "placeholder" wherever a file has to name the
+installation's path, its "prefix".
 
-The files stay in memory, because this computer's file system may lack links and modes, or ignore the case of
-names. Source: conda's documentation, "Package specification".
+The files stay in memory, because the file system of the user's computer may lack links and modes, or ignore
+the case of names. Source: conda's documentation, "Package specification".
 """
 
 import json

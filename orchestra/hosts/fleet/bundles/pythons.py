@@ -90,7 +90,8 @@ async def _fetch(channel: str, platform: HostPlatform, folder: Path, workspace: 
     if failure:
         raise OrchestraError(
             f"cannot download {platform}: install Python {format_version(OLDEST_PYTHON)} or newer "
-            f"on the host, or name a mirror of conda-forge in ORCHESTRA_CONDA_CHANNEL\n{failure}"
+            f"on the "
+            f"host, or name a mirror of conda-forge in ORCHESTRA_CONDA_CHANNEL\n{failure}"
         )
 
 

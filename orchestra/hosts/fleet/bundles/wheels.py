@@ -51,7 +51,9 @@ _ONLY_WITH_GLIBC: Final = frozenset({"cel-expr-python", "google-re2"})
 async def pack_libraries(
     source: ReleaseSource, platform: HostPlatform, workspace: BuildWorkspace
 ) -> BundlePart:
-    """Returns an archive of the libraries that a release needs on a platform.
+    """Returns an archive of the libraries that a release of Orchestra needs on a platform.
+
+    `source` has the release's version and its requirements.
 
     Raises: OrchestraError, OSError.
     """
@@ -63,6 +65,7 @@ async def pack_libraries(
         key = source.version, source.requirements, platform, pip_variables, extra_indexes(platform)
         folder = workspace.cache_path("wheels", key)
         if not folder.exists():
+            # The cache keeps at most CACHED_ARCHIVES_MAX entries of each kind, such as "wheels".
             workspace.add_to_cache(
                 await _download(source.requirements, platform, workspace), folder, CACHED_ARCHIVES_MAX
             )
@@ -71,6 +74,7 @@ async def pack_libraries(
             raise OrchestraError(f"{folder} lacks {missing[0]}: remove this folder of the cache")
     content = sorted((each.name, each.version, sorted(map(str, _tags_of(each)))) for each in found)
     name = f"libraries-{short_hash((content, platform.python))}"
+    # The archive includes bytecode if the host's Python can run what this process compiles.
     archive = workspace.cache_path("libraries", (name, platform.runs_local_bytecode))
     if not archive.exists():
         scratch_file = workspace.new_path()
@@ -92,6 +96,7 @@ def _resolve_installed(
     requirements: Sequence[str], platform: HostPlatform
 ) -> tuple[list[Distribution], list[str]]:
     """Resolves requirements against the libraries on this computer. Returns the suitable, and the missing."""
+    # The compatibility tags (PEP 425) of the wheels that run on the host.
     tags = platform.tags()
     if libc_ver() != (platform.libc, format_version(platform.libc_version)):
         # A wheel with a plain linux_* tag was compiled locally, and may need this computer's C library.
@@ -170,6 +175,7 @@ def _files(found: Iterable[Distribution]) -> Iterator[PackedFile]:
             if not path.is_dir():
                 # These folders of an unpacked wheel belong directly in site-packages.
                 name = re.sub(r"^[^/]+\.data/(purelib|platlib)/", "", str(file))
+                # With the `path` of the local file, `pack` can reuse its cached bytecode.
                 yield PackedFile(name, path.read_bytes(), path)
 
 
@@ -187,8 +193,9 @@ async def _download(requirements: Sequence[str], platform: HostPlatform, workspa
     wheels = workspace.new_path()
     folder = workspace.new_path()
     arguments = (f"--dest={wheels}", *options, *wanted)
-    what = f"a bundle for {platform}"
-    if failure := await run_pip("download", *arguments, needed_by=what, markers=platform.markers()):
+    # The error for a missing pip names this purpose. The result is "" on success, or else pip's output.
+    purpose = f"a bundle for {platform}"
+    if failure := await run_pip("download", *arguments, needed_by=purpose, markers=platform.markers()):
         raise OrchestraError(_explain_failure(failure, platform))
     await asyncio.to_thread(_extract, wheels, folder)
     _, missing = _resolve(requirements, platform, [str(folder)], platform.tags())

@@ -13,7 +13,11 @@ from orchestra_agent.runtime.spawner.linux import syscalls
 
 
 def make_like_host(layer: str, path: str) -> None:
-    """Creates a directory in a layer. It and its parents get the same mode and owner as on the host."""
+    """Creates a directory in a layer. It and its parents get the same mode and owner as on the host.
+
+    An overlay shows a directory's mode and owner from the highest layer that has it. Without this, the layer
+    would change them for the host's directories in a lower layer.
+    """
     prefix = ""
     for part in path.strip("/").split("/"):
         prefix += f"/{part}"

@@ -1,6 +1,7 @@
 """Validates the listeners of a Gateway, and resolves their certificates and their allowedRoutes.
 
-`gateways.py` calls `evaluate_listeners` when it plans a Gateway. It does no I/O: other objects are looked up
+`gateways.py` calls `evaluate_listeners` when it plans a Gateway, that is, computes its status and what
+Orchestra's HTTP proxies on the nodes must serve for it. This module does no I/O: other objects are looked up
 through `PlanInputs`.
 """
 
@@ -49,11 +50,11 @@ class Listener:
     hostname: str
     # The kinds of routes that may attach.
     kinds: tuple[str, ...] = ()
-    # The namespaces whose routes may attach: "Same", "All", or a selector of their labels.
+    # The namespaces whose routes may attach: "Same", "All", or a label selector. NOTHING matches none.
     namespaces: str | Selector = NOTHING
     # The names of the fronts (the ports on which the proxies listen) that serve its routes.
     fronts: tuple[str, ...] = ()
-    # Its conditions Accepted, Conflicted and ResolvedRefs.
+    # Its conditions Accepted, Conflicted and ResolvedRefs. The defaults are those of a valid listener.
     accepted: ConditionValue = field(default=_ACCEPTED, compare=False)
     conflicted: ConditionValue = field(default=_NO_CONFLICT, compare=False)
     resolved: ConditionValue = field(default=RESOLVED, compare=False)
@@ -128,6 +129,7 @@ def _evaluate_listener(gateway: ParsedResource, listener_spec: Json, inputs: Pla
 
 def _allow_routes(listener: Listener, allowed: Json) -> None:
     """Sets a listener's `kinds` and `namespaces` from its allowedRoutes."""
+    # GROUP is the Gateway API's group, and ROUTE_KINDS are HTTPRoute and GRPCRoute.
     requested_kinds = [(each.get("group", GROUP), each["kind"]) for each in allowed.get("kinds", ())]
     listener.kinds = tuple(
         kind for kind in ROUTE_KINDS if not requested_kinds or (GROUP, kind) in requested_kinds
@@ -147,6 +149,7 @@ def _allow_routes(listener: Listener, allowed: Json) -> None:
             raise BadRequest("it is missing")
         if len(str(selector)) > _SELECTOR_LENGTH_MAX:
             raise BadRequest(f"it has more than {_SELECTOR_LENGTH_MAX} characters")
+        # `decode` converts the JSON to a protobuf message.
         listener.namespaces = selector_from(decode(meta.LabelSelector, selector).message)
     except BadRequest as error:
         message = f"The selector of allowedRoutes is not valid: {error.message}"
@@ -183,6 +186,7 @@ def _resolve_certificates(
                 )
             # The certificate, or a string that says why it is unusable, or None if the Secret is missing.
             found = inputs.certificate(secret.namespace, secret.name)
+            # A Gateway's annotations can ask Orchestra to issue the certificate and to create the Secret.
             is_issued_by_orchestra = bool(requested_issuer(gateway.metadata.annotations))
             if found is None and is_issued_by_orchestra and secret.namespace == gateway.ref.namespace:
                 reason = "Pending"
