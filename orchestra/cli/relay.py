@@ -1,8 +1,9 @@
 """Relays local TCP connections to whichever master (control plane server) of a cluster is ready.
 
-`MasterRelay` is the base class of three small proxies: the forwarder for kubectl (`kubeconfig/forwarder.py`),
-the load balancer of `orchestra up` (`verbs/up_balancer.py`), and the dashboard's proxy (`dashboard.py`). It
-accepts connections, chooses a master by probing /readyz, and closes the connections to a master that fails.
+`MasterRelay` is the base class of three small proxies: the one through which kubectl reaches several masters
+at one local port (`kubeconfig/forwarder.py`), the load balancer of the local cluster that `orchestra up`
+starts (`verbs/up_balancer.py`), and the dashboard's proxy (`dashboard.py`). It accepts connections, chooses a
+master by probing /readyz, and closes the connections to a master that fails.
 """
 
 import asyncio
@@ -37,7 +38,8 @@ def marked_as_relay() -> Iterator[None]:
     """Marks this process as a relay during the block, so that its connections get no implicit trust.
 
     A master lets local processes of its own system user in without credentials. Any local user can connect
-    through a relay, so the master exempts processes whose soft RLIMIT_LOCKS is 0. Linux ignores that limit.
+    through a relay, so the master denies that trust to processes whose soft RLIMIT_LOCKS is 0. That limit can
+    serve as a mark because Linux ignores it.
     """
     if not IS_LINUX:
         yield
@@ -81,6 +83,7 @@ async def relay_bytes(client: socket.socket, first: bytes, master: str) -> None:
             await loop.sock_sendall(client, data)
 
     with contextlib.closing(writer):
+        # Waits until either direction finishes, and cancels the other.
         await first_of(to_master(), to_client())
 
 
@@ -119,7 +122,7 @@ class MasterRelay:
         self._preferred = ""
         # The task of each connection, and the address of its master, or "" until one is chosen.
         self._connections: dict[asyncio.Task[None], str] = {}
-        # The event loop's time at which the last connection ended.
+        # The event loop's time at which the last connection ended. A subclass uses it to stop when idle.
         self._used_at = asyncio.get_running_loop().time()
 
     def _should_keep_running(self) -> bool:

@@ -1,7 +1,8 @@
 """The Cluster gRPC service: the version and status of the masters (control-plane servers), and their members.
 
 It backs commands such as `orchestra cluster-info`, `orchestra member` and `orchestra snapshot save`. Each
-master is a member of one Raft group, and `members.py` implements the calls about that group.
+master is a member of one Raft group, and `members.py` implements the calls about that group. The leader, or
+leading master, is the one that was elected to run the scheduler and the controllers.
 """
 
 from collections.abc import AsyncGenerator, Callable, Sequence
@@ -104,6 +105,7 @@ class ClusterService:
             # Asks a sample of nodes to connect to every master, which updates the detours.
             await hub.reachability.try_masters()
         leader = self._leader()
+        # Counts all objects. As in etcd, a serializable read is answered from one member's local data.
         stored = await self._objects.store.range(
             Range(REGISTRY, prefix_end(REGISTRY), count_only=True, serializable=True)
         )

@@ -8,6 +8,12 @@ and volume claims. A "card" describes one item of a list, and a "window" is the 
 "site" is an Ingress, a Gateway, a route or a Service. A "finding" is a problem that `orchestra doctor`
 reports. The state BAD means that an object needs attention, and BUSY that it is making progress or has a
 warning. The publisher's `machines` has the findings about nodes and volumes, and the nodes' total capacity.
+
+The publisher's `index` has an `EntryList` for each list. An "entry" has the pods of one item, their `counts`
+by state, and the item's `health`: its state and a short `status` text. An EntryList's `order` has the sort
+keys of its entries, each of which ends with the item's name.
+
+`Attributes` describes a request for authorization, by its verb, API group, resource and namespace.
 """
 
 import time
@@ -71,10 +77,12 @@ async def overview(
         raise BadRequest(f"a search has at most {_SEARCH_CHARS_MAX} characters, as a name has")
     if request.problems > PROBLEMS_MAX:
         raise BadRequest(f"a summary has at most {PROBLEMS_MAX} problems")
+    # With `is_stream`, the call is ended if the caller later loses one of the permissions checked here.
     permissions = CallerPermissions(is_stream=True)
     namespace = request.application.namespace or request.namespace
     listed: set[Kind] = {kind for kind in _SHOWN_KINDS if await permissions.may_list(kind, namespace)}
     sees_all_pods = await permissions.may_list(kinds.POD)
+    # MEMBERS is the permission to list the masters.
     sees_masters = await permissions.has(MEMBERS)
     # Taken before Gateways are checked. Most clusters have none, so the summary does not list them as hidden.
     hidden = permissions.hidden
@@ -88,11 +96,13 @@ async def overview(
     viewer = _Viewer(
         publisher, request, namespace, listed, sees_all_pods, sees_masters, sees_gateways, hidden, granted
     )
+    # `states` yields once the cluster's state is known, and then after each change.
     async with aclosing(publisher.states()) as states:
         async for _ in states:
             began = time.thread_time()
             update = viewer.update()
-            # The first update is large, and is not charged to the publisher's CPU budget.
+            # The publisher limits its CPU use by pausing in proportion to `spent_seconds`. The first update
+            # is large, and is not counted.
             if viewer.has_begun:
                 publisher.spent_seconds += time.thread_time() - began
             viewer.has_begun = True
@@ -115,6 +125,7 @@ class _Section:
     ) -> None:
         self._window = window
         self.matches = matches
+        # Sets the fields of a card that are specific to nodes, applications or claims.
         self._fill = fill
         # The fields of a card that the caller may not see.
         self._hidden: list[Any] = list(hidden)
@@ -194,6 +205,7 @@ class _Viewer:
             request.problems,
         )
         search = request.search.strip().lower()
+        # The request may ask for a single application.
         only = ObjectName.from_ref(request.application) if request.application.name else None
 
         def is_listed(kind: Kind) -> Callable[[ObjectName], bool]:
@@ -211,6 +223,7 @@ class _Viewer:
             hidden_of_applications.append("addresses")
         if not sees_gateways or kinds.SERVICE not in listed:
             hidden_of_applications.append("gateway_urls")
+        # These fields name the node that has the claim's volume, and describe the copies of its data.
         hidden_of_claims = () if kinds.PERSISTENT_VOLUME in listed else ("node", "copies")
         self._nodes = _Section(request.nodes, is_listed(kinds.NODE), cards.fill_node, hidden_of_nodes)
         self._applications = _Section(
@@ -245,6 +258,7 @@ class _Viewer:
         if self._usage_version != publisher.usage_version or update.HasField("nodes"):
             self._usage_version = publisher.usage_version
             update.now = publisher.now
+            # A load is the resource usage of a node. The load without a key is that of all nodes together.
             if kinds.NODE in self._listed:
                 update.loads.add(used=publisher.used, allocatable=publisher.machines.allocatable)
             for name in self._nodes.names:
@@ -256,6 +270,7 @@ class _Viewer:
         index = self._publisher.index
         summary = pb.Summary(hidden=self._hidden)
         if kinds.NODE in self._listed:
+            # `counts` is by namespace, with "" for all, and then by kind, API group and state.
             counts = index.nodes.counts.get("", {}).items()
             summary.nodes.update(_by_state((state, count) for (_, _, state), count in counts))
         if kinds.POD in self._listed:
@@ -286,6 +301,8 @@ class _Viewer:
         def is_granted(need: Attributes) -> bool:
             return (need.group, need.resource) in self._granted and self._namespace in ("", need.namespace)
 
+        # The observation is the result of checking the site. If the caller lacks a permission that it
+        # requires, only its state and a hint remain.
         seen = site.observation.redacted(is_granted)
         remedy = f"{seen.advice.removesuffix('.')}: `{seen.command}`." if seen.command else seen.advice
         return pb.Problem(state=seen.state, text=seen.text, remedy=remedy, subject=site.subject.ref)

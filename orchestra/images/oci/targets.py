@@ -1,8 +1,9 @@
 """Describes a kind of node by its platform, its Python and its C library.
 
-An image that `orchestra push` builds without a base image runs on top of the node's own files, so it depends
-on the node's Python and C library. The same type, `NodeTarget`, describes what a node has and what an image
-needs. Builds use it to decide which images to make, and nodes to choose from an index.
+The command `orchestra push` builds and uploads an image. One that it builds without a base image runs on top
+of the node's own files, so it depends on the node's Python and C library. The same type, `NodeTarget`,
+describes what a node has and what an image needs. Builds use it to decide which images to make, and nodes to
+choose an image from an OCI image index.
 """
 
 import re

@@ -1,9 +1,11 @@
 """Converts protobuf messages to and from Kubernetes' JSON.
 
 The conversion is driven by the protobuf descriptors and our `(k8s)` field options (`options.proto`). The
-output is what Kubernetes' API server writes: embedded structs inlined, times in RFC 3339, quantities in
-canonical form, IntOrString as a plain value, int64 as numbers. Decoding is strict and reports all problems at
-once, with their paths. The rules of individual kinds are checked later, by validation.
+output follows Kubernetes' conventions: embedded structs inlined, times in RFC 3339, quantities in canonical
+form, IntOrString as a plain value, int64 as numbers. `served_json` is like `to_json`, but has exactly the
+fields that Kubernetes' API server writes, including empty ones such as `resources: {}`. Decoding is strict
+and reports all problems at once, with their paths. The rules of individual kinds are checked later, by
+validation.
 
 Start with `schema`, which describes a message's JSON form, and then read `encode` and `decode`.
 """

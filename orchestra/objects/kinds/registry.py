@@ -1,8 +1,10 @@
 """The registry of the kinds that one master serves at the moment, built-in and custom.
 
 The APIs look up the resource of each request in it, and build discovery from it. Custom kinds are added and
-removed as their CustomResourceDefinitions change. A form of a kind (a `Resource`) is one API group and
-version in which the kind is served; a stored kind can have several.
+removed as their CustomResourceDefinitions change, and a `KindDefinition` has the API versions of one of them.
+
+A "stored kind" (a `Kind`) is a type of object as the store keeps it. A "form" of it (a `Resource`) is one API
+group and version in which it is served. A stored kind can have several forms, and each names it in `stored`.
 """
 
 import re
@@ -64,6 +66,7 @@ class Registry:
         self._by_kind: dict[tuple[str, str], Kind] = {}
         # The cached result of `resources()`, or None after a change.
         self._resources: Sequence[Resource] | None = None
+        # KINDS are the built-in kinds, and `built_in()` returns the forms of all of them.
         for kind in KINDS:
             self._add_to_indexes(kind, tuple(form for form in built_in() if form.stored is kind))
 
@@ -99,7 +102,9 @@ class Registry:
         return tuple(self._forms)
 
     def add(self, definition: KindDefinition) -> None:
-        """Serves a custom kind. A second call for the same kind replaces its forms, and ends its watches.
+        """Serves a custom kind. A second call for the same kind replaces its forms.
+
+        The API server, which subscribes with `follow`, then ends the clients' watches of that kind.
 
         Raises: AlreadyExists if another kind has one of the names.
         """

@@ -2,8 +2,8 @@
 
 A user requests certificates with an annotation. They come from an ACME server such as Let's Encrypt, or from
 the cluster's own certificate authority (CA), which can also certify private host names. The leading master
-issues them (`control.edge.certificates`), and reports their status in another annotation, which the command
-line and the dashboard read.
+(the one that runs the controllers) issues them in `control.edge.certificates`. It reports their status in
+another annotation, which the command line and the dashboard read.
 """
 
 import json

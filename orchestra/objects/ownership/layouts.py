@@ -3,6 +3,9 @@
 A layout tells which values are atomic, and which fields identify the items of a list. It corresponds to a
 schema of Kubernetes' structured-merge-diff. `layout_of` derives the layout of a built-in kind from its
 protobuf message, and `objects.custom.layouts` derives that of a custom kind from its OpenAPI schema.
+
+A `Schema` describes the JSON of a protobuf message as a collection of `Field`s. A field's `shape` is the JSON
+form of its values, and its `schema` describes them if they are objects with fields.
 """
 
 from dataclasses import field
@@ -76,8 +79,11 @@ _LEAVES: Final = {
     Shape.BOOL: BOOLEAN,
     Shape.QUANTITY: SCALAR,
     Shape.INT_OR_STRING: SCALAR,
+    # A message that is written as a list of strings, such as an ExtraValue.
     Shape.STRINGS: Layout((list,), "list", items=STRING),
+    # Arbitrary JSON, such as a RawExtension.
     Shape.RAW: ANYTHING,
+    # The OpenAPI schema in a CustomResourceDefinition.
     Shape.JSON_SCHEMA: ANYTHING,
 }
 
@@ -95,7 +101,8 @@ def _fill_fields(schema: Schema, fields: dict[str, Layout]) -> None:
     fields.update({message_field.name: _field_layout(message_field) for message_field in schema})
 
 
-# The layouts of each message's fields. The cache allows for messages that contain themselves.
+# The layouts of each message's fields. On a miss, the cache first stores an empty dictionary and then calls
+# `_fill_fields`, which allows for messages that contain themselves.
 _fields: Final = RecursiveMemo[Schema, dict[str, Layout]](lambda schema: {}, _fill_fields)
 
 
@@ -108,6 +115,7 @@ def _field_layout(message_field: Field) -> Layout:
         return Layout((dict,), "map", message_field.atomic, items=single)
     if not message_field.is_list:
         return single
+    # `map_keys` corresponds to x-kubernetes-list-map-keys, and `list_set` to x-kubernetes-list-type: set.
     keys = (
         {name: _key_default(message_field.schema.by_name[name]) for name in message_field.map_keys}
         if message_field.schema
@@ -118,7 +126,8 @@ def _field_layout(message_field: Field) -> Layout:
 
 def _key_default(key: Field) -> str | int | None:
     """Returns the value that a list's key field has in an item that omits it, or None if it has none."""
-    # `always_written` means that Kubernetes' JSON has the field even when it is unset.
+    # `key_default` is the field's declared default, if any. `always_written` means that Kubernetes' JSON has
+    # the field even when it is unset.
     if key.key_default or key.always_written:
         return key.key_default if key.shape is Shape.STRING else 0
     return None

@@ -14,7 +14,7 @@ DEPTH_MAX: Final = 64
 def load_patch(data: bytes, repeated: list[TreePath] | None = None) -> Any:
     """Parses a patch, and adds the paths of its duplicate keys to `repeated`.
 
-    Raises: BadRequest if it is not JSON or exceeds the limits of `load_json`; TooLarge beyond
+    Raises: BadRequest if it is not JSON, is nested too deeply or has too many values; TooLarge beyond
     PATCH_BYTES_MAX.
     """
     if len(data) > PATCH_BYTES_MAX:

@@ -27,12 +27,15 @@ class WebhooksStrategy(Strategy[_ConfigurationT]):
     """The rules that validating and mutating webhooks share."""
 
     update_requires_resource_version = True
+    # The object's metadata.generation counts its changes, although it has no spec.
     has_generation = True
     columns = ("NAME", "WEBHOOKS", "AGE")
+    # The descriptions of the fields, for `explain` and OpenAPI.
     docs = ADMISSION_DOCS
 
     def set_defaults(self, obj: _ConfigurationT) -> None:
         for hook in obj.webhooks:
+            # Both helpers set a field only if it is absent: the first a string, the second an integer.
             webhooks.default_if_unset(hook, "failurePolicy", "Fail")
             set_if_absent(hook, "timeoutSeconds", 10)
             webhooks.set_match_defaults(hook, hook.rules)
@@ -41,10 +44,12 @@ class WebhooksStrategy(Strategy[_ConfigurationT]):
     def validate(self, errors: FieldErrors, obj: _ConfigurationT) -> None:
         seen = set[str]()
         hooks: Sequence[WebhookLike] = obj.webhooks
+        # Each webhook comes with its path for error messages, such as `webhooks[0]`.
         for path, hook in with_paths("webhooks", hooks):
             webhooks.validate_webhook(errors, hook, path)
             if hook.name:
                 errors.unique(f"{path}.name", hook.name, seen)
+        # Compiles the CEL expressions of the matchConditions.
         webhooks.validate_expressions(errors, obj)
 
     def table_row(self, obj: _ConfigurationT, now_ns: int) -> list[str]:

@@ -1,4 +1,7 @@
-"""Lists the kinds whose objects create pods from a template, for the dashboard and `orchestra why`."""
+"""Lists the kinds whose objects create pods from a template, directly or through other workloads.
+
+The dashboard uses the list, as does `orchestra why`, the command that explains an object's state.
+"""
 
 from typing import TYPE_CHECKING, Final
 

@@ -3,6 +3,10 @@
 A layer is downloaded to a file, so that an interrupted download can be resumed. A thread unpacks that file
 while it grows. For images from the masters' built-in registry, other nodes (peers) are tried before the
 registry, and the compressed layer is kept afterwards so that this node can serve it too.
+
+The `layout` has the folders of the node's image store: `partial` for unfinished downloads, `layers` for
+unpacked layers, and `blobs` for the compressed layers that are kept. A layer's `key` is the name of its
+folder. A `PullSource` is the registry or mirror that a pull asks, and each peer is given by a URL.
 """
 
 import asyncio
@@ -55,6 +59,8 @@ class _Download:
         async with aclosing(chunks):
             with self._path.open("ab") as file:
                 async for chunk in chunks:
+                    # Fails with ENOSPC if the chunk would bring the disk too near to the node's eviction
+                    # thresholds. `unpack` gets the same thresholds.
                     self._disk_budget.check(len(chunk))
                     file.write(chunk)
                     file.flush()
@@ -126,6 +132,7 @@ class LayerFetcher:
                     async with self._slots_by_registry[source.reference.host], self._slots:
                         await self._fetch(layer, path, _chunks(layer.blob, offset, registry, source, peers))
                 except LayerRejected as error:
+                    # The archive is damaged or malicious, or exceeds a limit.
                     path.unlink()
                     if not offset and not peers:
                         raise FormatError(f"the layer {layer.blob.digest[:19]} is refused: {error}") from None
@@ -197,6 +204,8 @@ async def _from_peer(
     # The peer verifies this node's client certificate. The peer's certificate is not a server certificate,
     # and is not verified. That is safe because the blob's digest is checked.
     tls = source.endpoints[0].tls if url.startswith("https:") else None
+    # With `in_cluster`, requests use no HTTP proxy, have short timeouts, and never log in. So the download
+    # below needs no `scope` for a registry token.
     session = RegistrySession(
         RegistryEndpoint(url, tls=tls, verifies=False, in_cluster=True, redirects=False)
     )

@@ -1,7 +1,10 @@
 """The interfaces that the ingress proxy needs from the rest of the agent to run HAProxy in static pods.
 
-The package `pods` is in a higher layer than `network`, so this package may not import it. `WorkerContext`,
-`PodRegistry` and `PodWorker` implement these protocols, and `daemon/parts.py` passes them in.
+The ingress proxy is the node's HTTP proxy for Ingresses and Gateways. Its "routes" are the rules by which it
+forwards requests.
+
+The package `pods` may import `network`, but not the other way round. So `WorkerContext`, `PodRegistry` and
+`PodWorker` implement these protocols, and `daemon/parts.py` passes them in.
 """
 
 from collections.abc import Callable, Iterator
@@ -15,13 +18,16 @@ from orchestra_agent.runtime.contract import Runtime
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.directory import PodDirectory
 
-# Stores the node's routes on disk for the next agent. Its argument is a function that encodes the routes, or
-# None if there are none.
+# Stores the node's routes on disk, so that the agent has them after a restart. Its argument is a function
+# that encodes the routes, or None if there are none.
 SaveRoutes = Callable[[Callable[[], bytes] | None], None]
 
 
 class NodeContext(Protocol):
-    """The agent's current settings, the facts of its node, and its container runtime."""
+    """The agent's current settings, its node's properties (such as name and address), and its runtime.
+
+    The runtime starts and stops containers.
+    """
 
     @property
     def settings(self) -> AgentSettings: ...
@@ -50,10 +56,14 @@ class LocalPod(Protocol):
         ...
 
     @property
-    def state(self) -> PodState: ...
+    def state(self) -> PodState:
+        """The state of the pod's lifecycle and of its containers."""
+        ...
 
     @property
-    def directory(self) -> PodDirectory: ...
+    def directory(self) -> PodDirectory:
+        """The paths in the pod's directory on the node."""
+        ...
 
 
 class LocalPods(Protocol):

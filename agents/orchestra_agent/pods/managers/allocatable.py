@@ -40,15 +40,18 @@ class Allocatable:
     def resources_for(self, uid: str) -> NodeResources:
         """Returns the allocatable resources, and how much of them all pods except the pod `uid` request."""
         if uid.startswith(PROXY_UID):
-            # The static pod of the node's ingress proxy bypasses the scheduler. So it is always admitted, and
-            # does not count against other pods.
+            # This UID prefix marks the static pods of the node's HTTP proxy for Ingresses, which bypass the
+            # scheduler. So they do not count against other pods, and are always admitted: an empty
+            # NodeResources limits nothing.
             return NodeResources()
         used = {"pods": 0}
         for worker in self._registry.active_workers():
-            # A deleted pod no longer counts, so that its replacement can start.
+            # A deleted pod no longer counts, so that its replacement can start. A complete pod is one whose
+            # containers have all ended for good, or can never start.
             is_counted = not worker.state.deleted and not worker.state.is_complete
             if is_counted and worker.uid != uid and not worker.uid.startswith(PROXY_UID):
                 used["pods"] += 1
+                # The requests that the node has granted to the pod. An in-place resize changes them.
                 for name, amount in worker.resizer.requests.items():
                     used[name] = used.get(name, 0) + amount
         return NodeResources(self.amounts, used)
@@ -60,7 +63,8 @@ class Allocatable:
 
     async def enforce(self, runtime: Runtime) -> None:
         """Limits all pods together to the allocatable memory, if the node has cgroups."""
-        # `missing` is the reason why cgroups or some of their controllers are unavailable.
+        # `missing` is the reason why cgroups or some of their controllers are unavailable. `version` is 1 or
+        # 2, or 0 without cgroups.
         if runtime.cgroups.missing or not runtime.cgroups.version:
             log.warning(
                 "this node does not enforce all resource limits of pods",

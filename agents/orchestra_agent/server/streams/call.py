@@ -30,7 +30,7 @@ class StreamCall:
             await self._call.write(streams.StreamOutput(**fields))
 
     async def copy(self, source: AsyncFile, field: str) -> None:
-        """Reads `source` to its end, and sends the bytes in the StreamOutput field called `field`."""
+        """Reads a non-blocking file descriptor to its end, and sends the bytes in a StreamOutput `field`."""
         while data := await source.read():
             await self.send(**{field: data})
 
@@ -42,6 +42,7 @@ class StreamCall:
         try:
             while True:
                 message = await self._call.read()
+                # After the last message, `read` returns a marker for the end of the stream.
                 if not isinstance(message, streams.StreamInput):
                     break
                 await handle(message)

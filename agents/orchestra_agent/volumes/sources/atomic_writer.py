@@ -38,7 +38,8 @@ def write_files(root: Path, files: Mapping[str, VolumeFile], group: int = -1) ->
     """Replaces the files of the volume at `root`. Returns whether anything changed.
 
     The old files stay until `remove_replaced`, since a program may be in the middle of opening one. `group`
-    is the pod's fsGroup, or -1 if it has none. Raises: OSError.
+    is the pod's fsGroup, or -1 if it has none. A file's `user` is the uid of its owner, or -1 for the agent's
+    own user. Raises: OSError.
     """
     wanted = {os.path.normpath(path): _with_group_read(file, group) for path, file in files.items()}
     for path in wanted:

@@ -1,9 +1,9 @@
 """Translates timestamps between a node's wall clock and the master's.
 
 A Raspberry Pi without a battery-backed clock may be hours off until it reaches a time server, but controllers
-compare the timestamps in statuses with the master's clock. So each agent's session has a `NodeClock`, which
-translates the timestamps in the agent's reports, and translates them back in the pods that the agent is sent.
-Ages stay correct whichever clock is wrong.
+compare the timestamps in statuses with the master's clock. So the master has a `NodeClock` for each connected
+agent (the daemon on a node). It translates the timestamps in the agent's reports, and translates them back in
+the pods that the agent is sent. Ages stay correct whichever clock is wrong.
 """
 
 from collections.abc import Iterable
@@ -47,6 +47,7 @@ class NodeClock:
             return
         kind = message.WhichOneof("message")
         if kind == "register":
+            # This is the first message of a connection. It has the node's conditions and its pods' statuses.
             parts: Iterable[Message] = (*message.register.conditions, *_statuses(message.register.pods))
         elif kind == "status_report":
             parts = _statuses(message.status_report.pods)
@@ -55,7 +56,7 @@ class NodeClock:
         else:
             return
         for part in parts:
-            # Timestamps are truncated to seconds. Add one, so that nothing looks older than it is.
+            # Timestamps are truncated to seconds. Add one second, so that nothing looks older than it is.
             _shift(part, NS_PER_SECOND - self.ahead_ns, now_ns)
 
     def pod_for_node(self, pod: core.Pod) -> core.Pod:

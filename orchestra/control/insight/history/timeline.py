@@ -1,5 +1,7 @@
 """Stores the "marks" of the dashboard's history: records of Events, changes, rollouts and failovers.
 
+A failover is the loss or return of a node, or a change of the leader (the master that runs the controllers).
+
 Marks are kept in memory, in several "rings": buffers of a fixed size that drop their oldest marks. Each
 category of marks has its own ring, so that a flood in one category does not push out the others. It does no
 I/O.
@@ -29,6 +31,7 @@ def _ring_of(mark: pb.Mark) -> tuple[int, bool]:
         return mark.type, mark.warning
     if mark.type == pb.Mark.CHANGE:
         return mark.type, mark.user.startswith(SERVICE_ACCOUNT_PREFIX)
+    # The subject is the object that a mark is about. A change of the leader has none.
     return mark.type, mark.type == pb.Mark.FAILOVER and mark.HasField("subject")
 
 
@@ -69,7 +72,7 @@ class Timeline:
             ring.drop(next(iter(ring.marks)))
 
     def expire(self, now: float) -> None:
-        """Drops the marks that are too old."""
+        """Drops the marks that are older than KEPT_SECONDS, which is a day."""
         for ring in self._rings.values():
             while ring.marks and next(iter(ring.marks.values()))[1] < now - KEPT_SECONDS:
                 ring.drop(next(iter(ring.marks)))

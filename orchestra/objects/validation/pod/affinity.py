@@ -2,8 +2,10 @@
 
 `spec.py` calls it for each pod spec. PersistentVolumes and ResourceSlices use `validate_node_selector`.
 
-A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
-`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+An error that is added to `errors.lenient` breaks a rule that Orchestra 0.4.0 did not enforce. It rejects only
+the writes that ask for exactly Kubernetes' validation, as REST requests do. Other writes get a warning, so
+that existing manifests keep working. `with_kubernetes_path` takes our path of a field, and the different path
+at which Kubernetes reports its errors. Each function in `names` checks one syntax.
 """
 
 from collections import Counter

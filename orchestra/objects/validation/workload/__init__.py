@@ -1,1 +1,4 @@
-"""Validates the workloads (Deployments, ReplicaSets, StatefulSets, Jobs) and the settings that scale them."""
+"""Validates the workloads (Deployments, ReplicaSets, StatefulSets, Jobs) and the settings that scale them.
+
+Those settings are HorizontalPodAutoscalers, and the annotations that let an idle workload scale to zero.
+"""

@@ -2,7 +2,8 @@
 
 The StatefulSet controller calls the pure functions `plan` and `status`. A set has one pod for each ordinal.
 An *ordered* set, with the podManagementPolicy OrderedReady, starts and stops its pods one at a time. A
-*surplus* pod has an ordinal outside the desired range, after a scale-down.
+*surplus* pod has an ordinal outside the desired range, after a scale-down. An *active* pod has not finished,
+and is not being deleted.
 
 An ordinal's pod always has the same name, so its replacement cannot be created while it exists.
 `objects/pods/fencing.py` defines when the object of a pod may be removed from the store.
@@ -50,7 +51,7 @@ class StatefulSetObserved:
     pods: Sequence[core.Pod]
     # The set's revisions, oldest first. The last one has its current template.
     history: Sequence[apps.ControllerRevision]
-    # How many pods ended so soon after their creation that their replacements have to wait.
+    # How many pods ended so soon after their creation that their replacements have to wait for a back-off.
     held: int = 0
 
     @property
@@ -88,6 +89,7 @@ def plan(observed: StatefulSetObserved, now_ns: int) -> StatefulSetPlan:
     min_ready_seconds = observed.owner.spec.minReadySeconds
     # `split_ordinal` splits a pod's name into the set's name and the ordinal.
     members = [pod for pod in observed.pods if split_ordinal(pod.metadata.name)[0] == owner.metadata.name]
+    # Decides which pods the set adopts, releases and owns.
     ownership = plan_ownership(owner, members)
     ordinals = _Ordinals(
         observed, {split_ordinal(pod.metadata.name)[1]: pod for pod in ownership.owned}, now_ns
@@ -106,6 +108,7 @@ def plan(observed: StatefulSetObserved, now_ns: int) -> StatefulSetPlan:
         ownership,
         create=tuple(new_pod(observed, ordinal) for ordinal in create),
         delete=tuple(ordinals.pods[ordinal] for ordinal in delete),
+        # Active pods are deleted gracefully. Finished pods are removed, which needs no grace period.
         remove=tuple(finished[:PODS_PER_RECONCILE_MAX]),
         # Pods whose Ready time is in the future, because of a fast clock, get that time reset.
         reset_ready=ready_in_future(active, min_ready_seconds, now_ns),
@@ -223,6 +226,7 @@ def new_pod(observed: StatefulSetObserved, ordinal: int) -> core.Pod:
     pod.metadata.labels.update(
         {POD_NAME_LABEL: name, POD_INDEX_LABEL: str(ordinal), REVISION_LABEL: revision.metadata.name}
     )
+    # Gives the pod a volume for the PersistentVolumeClaim of each template.
     add_claims(pod.spec, owner.spec.volumeClaimTemplates, name)
     return pod
 
@@ -230,7 +234,10 @@ def new_pod(observed: StatefulSetObserved, ordinal: int) -> core.Pod:
 def status(
     observed: StatefulSetObserved, pods: Sequence[core.Pod], failure: ReplicaFailure | None, now_ns: int
 ) -> apps.StatefulSetStatus:
-    """Returns the set's new status at the wall time `now_ns`. `pods` are the set's pods after the actions."""
+    """Returns the set's new status at the wall time `now_ns`. `pods` are the set's pods after the actions.
+
+    `failure` is why pods cannot be created or deleted, if so. It becomes the condition ReplicaFailure.
+    """
     owner = observed.owner
     current = observed.current.metadata.name
     update = observed.update.metadata.name

@@ -43,12 +43,14 @@ from orchestra.control.edge.gateways.plans.target_ports import FREE_PORT_FACT, T
 from orchestra.control.edge.route_table import RouteTable
 
 # The kinds that have plans. A plan depends on the plans of earlier kinds, so those are computed first.
+# TLS_POLICY is the kind BackendTLSPolicy.
 KINDS: Final = (REFERENCE_GRANT, TLS_POLICY, GATEWAY_CLASS, GATEWAY, HTTP_ROUTE, GRPC_ROUTE)
 
 
 class Planner:
     """Holds all plans. The cost of planning one object does not depend on how many other objects there are.
 
+    cluster: looks up built-in objects, such as Services and the labels of namespaces.
     ports: allocates the port on which the nodes' proxies listen for each port of a Gateway.
     enqueue_status: called with each object whose status may have to change.
     """
@@ -68,7 +70,8 @@ class Planner:
         self.gateways: dict[ResourceRef, GatewayPlan] = {}
         self.routes: dict[ResourceRef, RoutePlan] = {}
         # The facts on which each object's plan depends, and the facts that it provides. A Relation is a
-        # many-to-many mapping, whose `owners(fact)` returns the objects that have a fact.
+        # many-to-many mapping, whose `owners(fact)` returns the objects that have a fact, and whose `replace`
+        # returns the facts that an object has gained or lost.
         self._dependencies: Relation[ResourceRef, Fact] = Relation()
         self._provided: Relation[ResourceRef, Fact] = Relation()
         # The objects to plan, by kind, in the order in which they became outdated.
@@ -142,22 +145,24 @@ class Planner:
         plan = None
         if resource is not None:
             class_ref = ResourceRef(GATEWAY_CLASS, "", resource.spec["gatewayClassName"])
+            # An object's ResourceRef is also the fact that names it. `dependencies` is an ordered set.
             inputs.dependencies[class_ref] = None
             if class_ref in self.classes:
                 plan = plan_gateway(resource, self.classes[class_ref], inputs, self._ports, self.gateways)
         if before and plan and before.age != plan.age:
-            # The Gateway was deleted and created again. The older Gateway wins a conflict over the nodes'
-            # ports, so other Gateways may win now.
+            # `age` is based on the creation time, so the Gateway was deleted and created again. The older
+            # Gateway wins a conflict over the nodes' ports, so other Gateways may win now.
             self._set_provided(ref, ())
         if (before and before.listeners) != (plan and plan.listeners):
             # The routes that refer to this Gateway depend on its listeners.
             self.invalidate_dependents(ref)
-        # `fronts` has the Gateway's listening ports as keys. If other ports are freed, retry the Gateways
-        # that were waiting for a free port.
+        # `fronts` has the Gateway's listening ports as keys. `keep_only` frees what was allocated for its
+        # other ports, and returns whether there was any. If so, retry the Gateways that wait for a free port.
         if self._ports.keep_only(ref, plan.fronts if plan else ()):
             self.invalidate_dependents(FREE_PORT_FACT)
         if plan is None:
             self.gateways.pop(ref, None)
+            # These are the names of the table's entries from `routes_of_gateway`.
             for source in table_source_names(ref):
                 self._table.remove(source)
             return ()
