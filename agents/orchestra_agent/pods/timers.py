@@ -1,7 +1,8 @@
 """Runs the timers of a pod's state machine on the event loop.
 
-The state machine does no I/O, so it requests a timer with the instruction `SetTimer`. The pod's worker
-(`worker.py`) passes that instruction here, and gets the event `TimerFired` back.
+The state machine does no I/O, so it requests a timer with the instruction `SetTimer`. The task that runs the
+pod (`worker.py`) passes that instruction here, and gets the event `TimerFired` back. Both name the timer's
+purpose (`timer`), its `container`, and the `run` of that container, a number that grows with each restart.
 """
 
 import asyncio

@@ -1,9 +1,10 @@
 """Implements `orchestra expose --host`, which publishes an application under a host name, with HTTPS.
 
 It creates or reuses a Service, and adds the routes to an Ingress of the same name. A "route" is one host and
-path prefix that leads to a Service. An annotation on the Ingress makes the cluster obtain a certificate from
-the "issuer": an ACME authority such as Let's Encrypt, or the cluster's own CA. With the issuer `auto`, the CA
-signs for private names such as `web.localhost`, and ACME for all others. `expose.py` calls this module.
+path prefix that leads to a Service. The annotation `https.CERTIFICATE` on the Ingress makes the cluster
+obtain a certificate from the "issuer" that it names: ACME (an authority such as Let's Encrypt), or CLUSTER
+(the cluster's own CA). With AUTO, the CA signs for private names such as `web.localhost`, and ACME for all
+others. `expose.py` calls this module.
 """
 
 import contextlib
@@ -72,6 +73,7 @@ def choose_http_port(ports: Sequence[core.ServicePort], wanted: str, owner: str)
     Raises: OrchestraError unless exactly one port fits.
     """
     tcp = [each for each in ports if each.protocol in ("", "TCP")]
+    # These are the ports that most likely speak HTTP, going by their names, numbers and appProtocol.
     found = web_ports(tcp)
     if wanted:
         found = [each for each in tcp if wanted in (str(each.port), each.name)]
@@ -109,9 +111,11 @@ def with_routes(
     same_namespace = [each for each in others if each.metadata.namespace == metadata.namespace]
     for route in routes:
         for other in others:
+            # Ingresses of two different IngressClasses do not conflict. One without a class may.
             if not class_of(updated) or not class_of(other) or class_of(other) == class_of(updated):
                 _check_route_is_free(route, metadata.namespace, other)
         add_route(updated, route.host, route.path, route.service, port)
+        # `tls_of` returns the entry of spec.tls that covers the host.
         if tls_of(updated, route.host) is None:
             _add_tls_entry(updated, route.host, same_namespace)
     if issuer:
@@ -171,8 +175,8 @@ async def expose_host(
     name = service.metadata.name
     routes = [IngressRoute(host, path, name, has_tls=True) for host, path in wanted]
     others = await _list_ingresses(session, namespace)
-    # `orchestra up` generates Ingresses for names under localhost. One whose routes are all requested here is
-    # deleted, because the older Ingress would otherwise take precedence.
+    # `orchestra up`, which starts a local cluster, generates Ingresses for names under localhost. One whose
+    # routes are all requested here is deleted, because the older Ingress would otherwise take precedence.
     replaced = [
         each
         for each in others
@@ -210,6 +214,7 @@ async def expose_host(
         for each in replaced:
             with contextlib.suppress(NotFound):
                 await client.delete(INGRESS, each.metadata.namespace, each.metadata.name)
+    # `report` prints a line for an object. With -o json or yaml, `finish` prints the objects.
     changes.report(service, "exposed" if is_new else "unchanged")
     changes.report(ingress, outcome)
     changes.finish()

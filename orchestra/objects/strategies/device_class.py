@@ -35,6 +35,7 @@ class DeviceClassStrategy(Strategy[resource.DeviceClass]):
 
         validate_selectors(errors, obj.spec.selectors, "spec.selectors")
         for index, config in enumerate(obj.spec.config):
+            # `deviceConfiguration` is an embedded struct in Go. JSON has its fields directly in the item.
             validate_configuration(errors, config.deviceConfiguration, f"spec.config[{index}]")
         if obj.spec.HasField("extendedResourceName"):
             errors.check("spec.extendedResourceName", obj.spec.extendedResourceName, names.qualified_name)

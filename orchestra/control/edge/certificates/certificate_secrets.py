@@ -28,21 +28,27 @@ def _base64(data: bytes) -> str:
 
 
 def describe_certificate(checked: CheckedCertificate, issuer: str) -> CurrentCertificate:
-    """Returns the fields of a certificate that decide on its renewal."""
+    """Returns the fields of a certificate that decide on its renewal.
+
+    `checked` is the validated content of a TLS Secret, and its `names` are the certificate's DNS names.
+    """
     leaf = x509.load_pem_x509_certificate(checked.certificate.pem)
     serial = leaf.serial_number.to_bytes(leaf.serial_number.bit_length() // 8 + 1, signed=True)
     keys = (
         it.value.key_identifier for it in leaf.extensions if isinstance(it.value, x509.AuthorityKeyIdentifier)
     )
     # The certificate's ID in RFC 9773, §4.1: the authority key identifier and the serial number.
-    name = f"{_base64((next(keys, None) or b'')[:64])}.{_base64(serial[:64])}"
+    renewal_id = f"{_base64((next(keys, None) or b'')[:64])}.{_base64(serial[:64])}"
     return CurrentCertificate(
-        checked.names, issuer, int(leaf.not_valid_before_utc.timestamp()), checked.not_after, name
+        checked.names, issuer, int(leaf.not_valid_before_utc.timestamp()), checked.not_after, renewal_id
     )
 
 
 def is_managed(secret: core.Secret) -> bool:
-    """Whether Orchestra has created the Secret, and no user has replaced its `tls.crt` since."""
+    """Whether Orchestra has created the Secret, and no user has replaced its `tls.crt` since.
+
+    A Secret with one of cert-manager's annotations never counts.
+    """
     annotations = secret.metadata.annotations
     chain = secret.data.get("tls.crt", b"")
     is_replaced = (

@@ -1,7 +1,8 @@
 """Asks the user for sudo passwords during an `orchestra fleet` command, and reuses them across hosts.
 
-Most hosts usually share one password, so the user should have to type it only once, even if some hosts
-differ or the first attempt has a typo. Passwords are kept only in memory. `shell.py` is the caller.
+`orchestra fleet` installs and manages Orchestra on remote hosts over SSH. Most hosts usually share one
+password, so the user should have to type it only once, even if some hosts differ or the first attempt has a
+typo. Passwords are kept only in memory. `shell.py` is the caller.
 """
 
 import asyncio

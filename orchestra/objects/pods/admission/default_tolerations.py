@@ -31,7 +31,8 @@ def add_defaults(pod: core.Pod, old: core.Pod | None) -> None:
     """
     existing = pod.spec.tolerations[:]
     if old is None:
-        # A new pod with a token volume is a copy of an admitted pod, so its tolerations came from admission.
+        # Admission adds the volume kube-api-access-… with the ServiceAccount's token. A new pod that has it
+        # already is a copy of an admitted pod, so its tolerations came from admission.
         is_explicit = _DEFAULT_UNREACHABLE in existing and token_volume.find_token_volume(pod.spec) is None
     else:
         is_explicit = EXPLICIT_TOLERATION in old.metadata.annotations or (

@@ -2,6 +2,9 @@
 
 `filters/gate.py` asks it for each call. Authentication and the admission plugins also use its caches, to look
 up objects such as ServiceAccounts and Namespaces.
+
+`Attributes` describes a request by its verb, API group, resource, namespace and name. A "subject key" has the
+form NAMESPACE/KIND/NAME, and stands for a user or a group in the index of bindings.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -44,6 +47,7 @@ class CachingAuthorizer:
 
     def __init__(self, objects: ObjectStore) -> None:
         self._objects = objects
+        # The registry of the kinds that this master serves.
         self.kinds = objects.kinds
         self.informers = Informers(objects)
         self._caches: dict[Kind, Informer[Any]] = {}
@@ -82,6 +86,7 @@ class CachingAuthorizer:
         """Whether the user may make the request, according to the caches as they are now."""
         return (
             user.is_superuser
+            # Fixed rules apply to a node's agent, and to a caller with a token for joining the cluster.
             or allows_node_or_join_token(user, attributes, self._is_bound)
             # A request with a `path` is for a non-resource URL, to which only cluster-wide rules apply.
             or allows(self.rules_of(user, "" if attributes.path else attributes.namespace), attributes)
@@ -89,6 +94,7 @@ class CachingAuthorizer:
 
     def reason(self, user: User, attributes: Attributes) -> str:
         """Describes the first binding that allows a request, in Kubernetes' words; "" if none is needed."""
+        # `user.node` is the node's name if the user is a node's agent.
         if user.is_superuser or user.node:
             return ""
         for binding in self._bindings(user, "" if attributes.path else attributes.namespace):

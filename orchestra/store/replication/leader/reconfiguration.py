@@ -3,6 +3,10 @@
 `LeaderService` calls it for each such request. A "plan" is a function of `membership.py` that checks a change
 and computes the new configuration (set of members). The "core" is the Raft algorithm, and the "driver" is the
 loop that runs it. The core calls a member a `node`. `active` holds the ids of the healthy members.
+
+Members are identified by integer ids. A `pb.Answer` is the leader's reply to a request, here with the
+resulting configuration. The core raises NotCaughtUp if the member that is to become a voter or the leader is
+too far behind in the log.
 """
 
 import asyncio
@@ -153,6 +157,7 @@ class Reconfiguration:
         core = self._core
         driver = self._driver
         while True:
+            # `applied` has the index of the last applied entry, and the configuration as of that entry.
             applied, _ = driver.applied_state()
             if (
                 applied.index >= index
@@ -189,4 +194,5 @@ def _propose_change(core: RaftCore, plan: MembershipPlanner) -> tuple[int, int]:
     change = plan(core.configuration, active)
     if not has_effect(core.configuration, change):
         return core.term, core.last_index
+    # The `context` has the members' names and addresses, which the core stores without reading them.
     return core.term, core.change_membership(change.voters, change.learners, change.context)

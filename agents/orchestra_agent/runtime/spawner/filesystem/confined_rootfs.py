@@ -1,8 +1,13 @@
-"""The root file system of a "confined" container: one under Pod Security that runs a program of the node.
+"""Builds the root file system of a "confined" container, which runs a program installed on the node.
 
-Such a container has no image, but must not see the node's files either. Its root is empty except for the
-paths that the agent lists, read-only. Its /sys has none of the file systems that the node mounts there, and
-only its own cgroups. `rootfs` calls these functions between fork and exec.
+A container is confined if it has no image, and Pod Security admission applies to its pod, so that it must not
+see the node's files. Its root is empty except for the paths that the agent lists, read-only. Its /sys has
+none of the file systems that the node mounts there, and only its own cgroups. `rootfs.py` calls these
+functions between fork and exec.
+
+`NodeRootfs` has what the roots of all containers share: the `mount_point` at which each one is assembled, a
+`directory` for temporary files, the `hidden` data directories of Orchestra, and the `masked` paths of the
+kernel's file systems. To `mask` a path is to mount an empty file or directory over it.
 """
 
 from __future__ import annotations

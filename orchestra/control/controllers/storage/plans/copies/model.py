@@ -7,7 +7,11 @@ See docs/volume-copies.md for the feature. The plans use these terms:
 - The *replica* is a periodic copy on a second node, for a volume whose StorageClass asks for that.
 - To *install* a copy is to make it the volume's data on its node.
 - A *job* is the name under which the failures of some commands are counted, such as those of one task.
-- A node is *lost* while its agent is not connected to the leading master.
+- The *leading master* is the master that runs the controllers. A node is *lost* while its agent is not
+  connected to it.
+
+COPY_SECONDS and FAILOVER_SECONDS name parameters of a StorageClass: the interval between copies to the
+replica, and how long a node must be lost before a failover. REPLICATED_PARAMETERS has their defaults.
 
 Times named *_ns are monotonic.
 """
@@ -39,7 +43,7 @@ from orchestra.pb import core, storage
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
 _RETRY_SECONDS_MAX: Final = 180
-# How long agents may need to connect to a master that has just become the leader.
+# How long agents may need to connect to a new leading master.
 RECONNECT_GRACE_NS: Final = 10 * NS_PER_SECOND
 # Taints with this prefix, such as not-ready or disk-pressure, reflect a temporary state of the node.
 _TRANSIENT_TAINT_PREFIX: Final = "node.kubernetes.io/"
@@ -89,7 +93,7 @@ class Write:
     events: Sequence[VolumeEvent] = ()
     # The volume's new node, or "" if the volume stays where it is.
     node: str = ""
-    # Whether the volume's data has been replaced. This raises the generation in its version annotation.
+    # Whether the volume's data has been replaced. The volume's version annotation counts such replacements.
     new_data: bool = False
 
     def apply(self, volume: storage.PersistentVolume) -> None:
@@ -203,6 +207,7 @@ class VolumeObserved:
 
     def dead_at_ns(self, lost_since_ns: int) -> int:
         """Returns when a node that was lost at this time counts as dead. Its lease has expired by then."""
+        # `safe_after_ns` adds margins to the lease, for clock drift and for killing the pods.
         return lost_since_ns + max(self.parameter_ns(FAILOVER_SECONDS), safe_after_ns(self.lease_ns))
 
     @property
@@ -245,7 +250,7 @@ class VolumeObserved:
     def copy_commands(self, sender: str, source: str, receiver: str, target: str) -> Commands:
         """Builds the commands that copy the folder `source` on `sender` to the folder `target` on `receiver`.
 
-        If `target` is empty, the receiver keeps the copy as a draft, which makes a later copy faster.
+        If `target` is empty, the receiver keeps the files only as the basis that makes a later copy faster.
         """
         if sender == receiver:
             return self.command(sender, CopyCommand.COPY, source=source, target=target)
@@ -296,6 +301,7 @@ class VolumeObserved:
                 if is_blocking and not is_tolerated:
                     return f'has the taint {taint.key}, which pod "{pod.metadata.name}" does not tolerate'
         for volume in group.user_volumes:
+            # This checks the volume's node affinity.
             if not is_reachable(volume, node.metadata):
                 return f'does not reach claim "{volume.spec.claimRef.name}", which its pods need too'
         return ""
