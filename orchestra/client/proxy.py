@@ -1,7 +1,8 @@
 """Sends one HTTP request to a pod or a Service, like Kubernetes' `proxy` subresource.
 
 The request is tunneled through the API server as a port-forward, so the caller needs no network route to
-pods.
+pods. `client.connect` opens the tunnel, a two-way gRPC stream (an `Exchange`), each of whose messages carries
+at most PIECE_BYTES of data.
 """
 
 import asyncio
@@ -68,7 +69,7 @@ async def proxy_request(
                 pod = parsed.name
                 port = await pod_port(client, namespace, parsed)
             else:
-                # The Service's workload may be scaled to zero.
+                # If the Service's workload is scaled to zero, scale it up until `stack` closes.
                 await keep_awake(client, namespace, parsed.name, stack)
                 pod, port = await service_endpoint(client, namespace, parsed)
             async with client.connect(namespace, pod, port) as remote, _as_socket(remote) as link:
@@ -134,6 +135,7 @@ async def _as_socket(remote: Exchange) -> AsyncIterator[socket.socket]:
     http_side, pod_side = socket.socketpair()
     with http_side, pod_side:
         reader, writer = await asyncio.open_connection(sock=pod_side)
+        # `pump` copies data in both directions until the stream ends.
         pumping = asyncio.create_task(pump(reader, writer, remote))
         pumping.add_done_callback(lambda _: writer.close())
         try:

@@ -1,12 +1,14 @@
 """The message size limits, deadlines and keep-alive settings of all gRPC servers and channels.
 
 A "master" is a control-plane server, and an "agent" is the daemon on each node. An agent's "session" is its
-long-lived gRPC stream to the leading master, which another master may relay.
+long-lived gRPC stream to the master that runs the controllers. If the agent has connected to another master,
+that one forwards ("relays") the stream.
 """
 
 from typing import Final, NamedTuple
 
-# The largest request. A stored object may have 1.5 MiB, but a batch of statuses or a large apply needs more.
+# The largest request. A stored object may have 1.5 MiB, but a batch of pod statuses from an agent, or a large
+# server-side apply, needs more.
 REQUEST_BYTES_MAX: Final = 4 * 1024 * 1024
 # The largest response, such as a page of a list or a batch of watch events. Pages are cut well below it.
 RESPONSE_BYTES_MAX: Final = 16 * 1024 * 1024
@@ -21,7 +23,8 @@ METADATA_BYTES_MAX: Final = 256 * 1024
 # Concurrent streams on one connection, and calls on all connections of a server.
 STREAMS_PER_CONNECTION_MAX: Final = 4096
 CALLS_MAX: Final = 16_384
-# The connections of a server. Each node needs one, and a second one while its agent is down.
+# The connections of a server. Each node's agent needs one. If the agent dies, the parent process of the
+# node's containers opens a second one, to tell the master that the pods still run.
 CONNECTIONS_MAX: Final = 16_384
 
 # The client's default deadline of a unary call.
@@ -84,8 +87,8 @@ PEER_KEEPALIVE: Final = Keepalive(interval_ms=1000, timeout_ms=2000, without_cal
 # For users' clients. They ping only while a call, such as a watch or a log stream, is open. The timeout is
 # long, because a single master leaves nothing to fail over to, and a busy machine may answer late.
 CLIENT_KEEPALIVE: Final = Keepalive(interval_ms=5000, timeout_ms=10_000, without_calls=False)
-# For the server's side of an HTTP/2 connection that is not gRPC. No session depends on it, and curl answers
-# late.
+# For the server's side of an HTTP/2 connection that is not gRPC. It carries no agent's session, so a loss
+# need not be detected quickly, and curl can take long to answer a ping.
 WEB_KEEPALIVE: Final = Keepalive(30_000, 60_000, without_calls=True, allows_pauses=True)
 # For the server's side of a user's gRPC connection. The client program may be busy or suspended for any time,
 # and its network may be down for 20 s. A machine that has died is detected within 40 s.

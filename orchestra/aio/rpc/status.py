@@ -109,8 +109,9 @@ def code_of(error: ApiError) -> Code:
 
 
 async def abort(context: Context, error: ApiError) -> NoReturn:
-    """Ends the call with the error, and with the warnings that its handler has added. Raises: Aborted."""
+    """Ends the call with the error, and with the warnings that its handler has added. It always raises."""
     status = to_status(error)
+    # WARNING is the metadata key of warnings for the user, like Kubernetes' HTTP header `Warning`.
     warnings = [each for each in context.trailing_metadata() if each[0] == WARNING][:_WARNINGS_MAX]
     await context.abort(
         code_of(error), status.message, (*warnings, (DETAILS_KEY, status.SerializeToString()))
@@ -226,7 +227,10 @@ def _without_details(error: CallError, target: str) -> ApiError:
     code = error.code
     details = error.details
     where = f" at {target}" if target else ""
+    # `sent` is false if the server has certainly not processed the request. `cause` is a short text for users
+    # that says why the call failed.
     if code is Code.UNAVAILABLE and not error.sent:
+        # There is advice only for failures of TLS.
         if advice := causes.advice(details):
             return Unavailable(f"cannot connect to the master{where}: {advice}")
         if "," in target:

@@ -1,4 +1,4 @@
-"""API discovery for gRPC clients: builds the response of `Objects.Kinds` from the registry of served kinds.
+"""API discovery for gRPC clients: builds the response of the method `Kinds` of the service `Objects`.
 
 A `Resource` is one kind in one API version. A *view* is an additional version of a built-in kind that is
 converted from the stored one, such as HorizontalPodAutoscaler in autoscaling/v1. A resource's `stored` is the
@@ -43,12 +43,14 @@ async def served_kinds(kinds: Registry, request: api.KindsRequest) -> api.KindsR
     served = _served_kind_message(resource)
     if request.with_schema and not built_in:
         version = cast("CustomVersion", resource)
+        # "schemas" names a queue, whose jobs run one at a time.
         served.schema = await compute_in_thread(partial(_schema_text, version), "schemas")
     return api.KindsResponse(kinds=[served])
 
 
 def _schema_text(version: "CustomVersion") -> str:
     """Returns the OpenAPI schema of a custom kind's version, as JSON."""
+    # `props` is the version's `openAPIV3Schema`. The encoder lets other threads run during a large document.
     return large_json.encoder()(schema_to_json(version.props()))
 
 

@@ -1,8 +1,8 @@
-"""Assembles responses of the Objects gRPC service directly in protobuf's wire format.
+"""Assembles responses of `Objects`, the gRPC service for API objects, directly in protobuf's wire format.
 
 Objects are stored as encoded protobuf messages, so this saves decoding and encoding them again. In a
 response, each object is wrapped in an *envelope*: the message `api.Object`, a oneof with a field for each
-kind.
+kind. `tag_of(kind)` is the protobuf tag of that field.
 
 Source: https://protobuf.dev/programming-guides/encoding
 """

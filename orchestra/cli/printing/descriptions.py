@@ -21,6 +21,7 @@ def describe(
     `related` has the other objects that the description mentions, such as a node's pods. `events` is None if
     the user has turned them off.
     """
+    # This is the kind's strategy, or for a custom kind an object with the same interface.
     strategy = printer_of(kind_of(obj))
     out = Description(now_ns)
     strategy.describe(out, obj, related)
@@ -32,6 +33,7 @@ def describe(
 
 
 def format_description(description: Description) -> str:
-    """The lines of a description, aligned."""
+    """Returns a description's text. Columns are aligned within each section, which is a group of lines."""
+    # `printable` escapes the characters with which an object's content could control the terminal.
     sections = ("\n".join(map(printable, lines)) for lines in description.sections)
     return "\n".join(align(section) for section in sections if section) + "\n"

@@ -1,7 +1,8 @@
-"""The leader's table of HTTP routes, which merges the routes of all Ingresses and Gateway API objects.
+"""The cluster's table of HTTP routing rules, merged from all Ingresses and Gateway API objects.
 
-The controllers in `control/edge` put routes into the table, and `context.Edge` takes the changes out and
-sends them to the nodes' proxies. The terms are those of `routes_v1.proto`:
+It lives in the master that runs the controllers. The Ingress and Gateway controllers in this package put
+their objects' rules ("routes") into the table. The class `Edge` in `context.py`, which they share, takes the
+changes out and sends them to the nodes' proxies. The terms are those of `routes_v1.proto`:
 
 - A source is an object that defines routes. Its name is KIND/NAMESPACE/NAME.
 - A front is a port on which the proxies listen.
@@ -49,7 +50,7 @@ def node_front_name(port: int) -> str:
 
 
 def parent_wildcard(host: str) -> str:
-    """Returns the wildcard that covers a host, such as "*.b.c" for "a.b.c". A wildcard covers itself."""
+    """Returns the wildcard that covers a host name, such as "*.b.c" for "a.b.c". A wildcard covers itself."""
     return f"*.{host.partition('.')[2]}"
 
 
@@ -62,7 +63,7 @@ class Tier(IntEnum):
     ROUTE = 1
     # Fallbacks, such as an Ingress's default backend.
     DEFAULT = 2
-    # The default backend of an Ingress with rules, for the hosts that the Ingress does not name.
+    # The default backend of an Ingress with rules, for the host names that the Ingress does not list.
     LAST = 3
 
 
@@ -413,6 +414,8 @@ def _merge_host_parts(
             # Only equal ranks conflict. A rule with a later rank, such as a default backend, is a fallback.
             conflicts.setdefault(source, []).append(RouteConflict(key, winner[1], rule.match))
     if any(rule.is_widened for rule, _ in served):
+        # A rule that replaces an invalid one must not hide other namespaces' valid rules entirely, so
+        # `serving_order` moves it behind those. An outline has the properties of a rule that this needs.
         outlines = [RuleOutline(source, rule.start, rule.is_widened) for rule, source in served]
         served = [served[index] for index in serving_order(outlines)]
     body = b"".join([host.SerializeToString(), *(rule.encoded for rule, _ in served)])

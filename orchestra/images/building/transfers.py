@@ -1,4 +1,8 @@
-"""Uploads a whole image to a registry, and looks up an image in a registry, for the command line."""
+"""Uploads a whole image to a registry, and looks up an image in a registry, for the command line.
+
+An `ImageTree` is either an OCI manifest with its blobs (config and layers), or an index with one further tree
+for each image that it lists. Its `data` is the bytes of that manifest or index.
+"""
 
 import asyncio
 from collections.abc import Sequence
@@ -50,6 +54,7 @@ async def send(image: ImageTree, registry: RegistryClient, name: Reference) -> U
     async def upload() -> None:
         for blob in waiting:
             if await lacks(blob.descriptor.digest):
+                # `get` returns the blob's bytes or file, which it first builds or downloads if necessary.
                 await registry.put_blob(name.repository, blob.descriptor.digest, await blob.get())
                 sizes.append(blob.descriptor.size)
 
@@ -59,6 +64,7 @@ async def send(image: ImageTree, registry: RegistryClient, name: Reference) -> U
                 group.create_task(upload())
     except ExceptionGroup as errors:
         raise errors.exceptions[0] from None
+    # These are all manifests and indexes of the tree, each after those that it refers to.
     for each in image.all_images():
         version = name.tag if each is image and name.tag else each.descriptor.digest
         await registry.put_manifest(name.repository, version, each.data, each.descriptor.media_type)
@@ -77,7 +83,8 @@ async def find(
     """Looks an image up in a registry, for the given platforms or, if there are none, for all.
 
     `version` is a tag or a digest. With `may_lack`, it is enough that the image has one of the platforms. The
-    blobs are fetched on demand, so the registry client has to stay open while the image is used.
+    blobs are downloaded on demand into the scratch folder of `workspace`, so the registry client has to stay
+    open while the image is used.
 
     Raises: OrchestraError.
     """
@@ -93,7 +100,8 @@ async def find(
                 errors.append(error)
         if errors and not (may_lack and chosen):
             raise errors[0]
-        # A platform may have several images, one for each version of Python.
+        # An index may list several images for one platform: an image that Orchestra builds without a base
+        # image uses the node's Python, so there is one for each version of Python.
         kept = {each.digest for each in root.parsed.manifests if each.platform in chosen}
         unwanted = {each.digest for each in root.parsed.manifests} - kept
 
@@ -107,6 +115,7 @@ async def find(
     async def download(blob: Descriptor) -> Path:
         workspace.check_free_space(blob.size)
         path = workspace.new_path()
+        # The argument only selects the hash algorithm.
         digester = Digester(blob.digest)
         with path.open("wb") as file:
             async with aclosing(registry.blob(repository, blob)) as chunks:
@@ -118,6 +127,7 @@ async def find(
         return path
 
     top = Descriptor(root.parsed.media_type, root.digest, len(root.data))
+    # `load_tree` follows the references from `top`, and leaves out the images for which `manifest` is None.
     if (image := await load_tree(top, manifest, lambda blob: partial(download, blob))) is None:
         raise BuildError(f"the index of {repository} lists no image")
     return image

@@ -1,6 +1,7 @@
 """Formats the spec of a NetworkPolicy as `kubectl describe` does.
 
-`orchestra can-reach` also uses `port_text`. The last argument of `out.line` is the level of indentation.
+The command `orchestra can-reach`, which checks whether NetworkPolicies allow a connection, also uses
+`port_text`. The last argument of `out.line` is the level of indentation.
 """
 
 from collections.abc import Sequence
@@ -14,6 +15,7 @@ from orchestra.pb import networking
 
 def port_text(port: networking.NetworkPolicyPort) -> str:
     """Formats a port as `80/TCP`, `http/TCP`, `8000-8080/TCP` or `<any>/TCP`."""
+    # The field is an IntOrString: a port's number or its name.
     first = intstr.value_of(port.port) if port.HasField("port") else "<any>"
     range_end = f"-{port.endPort}" if port.endPort else ""
     return f"{first}{range_end}/{port.protocol or 'TCP'}"

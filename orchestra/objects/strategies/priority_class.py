@@ -27,6 +27,7 @@ DOCS = {
 class PriorityClassStrategy(Strategy[scheduling.PriorityClass]):
     """The strategy for PriorityClasses. The value is immutable, because each new pod copies it."""
 
+    # The server maintains `metadata.generation` for this kind.
     has_generation = True
     columns = ("NAME", "VALUE", "GLOBAL-DEFAULT", "AGE", "PREEMPTIONPOLICY")
     docs = DOCS
@@ -37,10 +38,12 @@ class PriorityClassStrategy(Strategy[scheduling.PriorityClass]):
     def validate_before_defaults(
         self, errors: FieldErrors, obj: scheduling.PriorityClass, old: scheduling.PriorityClass | None
     ) -> None:
+        # An explicit "" is an error, which could no longer be seen after the default has replaced it.
         if obj.HasField("preemptionPolicy") and not obj.preemptionPolicy:
             errors.required("preemptionPolicy", "leave the field out for its default")
 
     def validate(self, errors: FieldErrors, obj: scheduling.PriorityClass) -> None:
+        # These are the built-in classes, such as system-node-critical.
         system = priorities.SYSTEM_CLASSES.get(obj.metadata.name)
         if system is not None and (obj.value, obj.globalDefault) == (system.value, False):
             return

@@ -1,11 +1,12 @@
 """Reports whether the replica of a replicated volume is up to date, and why the volume cannot fail over.
 
 The replica is a periodic copy of a PersistentVolume on another node. When the volume's pods have stopped, one
-*last copy* makes the replica complete. Drains, reboots and node shutdowns use this module to wait for that
-copy.
+*last copy* makes the replica complete. Node drains, reboots and shutdowns use this module to wait for that
+copy. To fail over is to continue with the replica when the volume's node is lost.
 
-The leading master writes both facts into annotations of the volume. They are not in the JSON record of
-`volumes.copies`, because version 0.4.0 rejects a record with unknown fields.
+The control plane writes the replica's state and the reason against a failover into two annotations of the
+volume. A third annotation has a JSON record of the volume's copies, which `read_copies` parses. The two are
+not part of that record, because Orchestra 0.4.0 rejects a record with unknown fields.
 """
 
 from collections.abc import Iterable
@@ -32,6 +33,7 @@ NO_FAILOVER: Final = "orchestra.dev/no-failover"
 def lacks_last_copy(volume: storage.PersistentVolume) -> bool:
     """Whether a replicated volume may have data that is missing from its replica."""
     state = volume.metadata.annotations.get(REPLICA_STATE, WHOLE)
+    # A volume is marked for erasure after a user has deleted it or its claim, so its data no longer matters.
     return state != WHOLE and not volumes.is_marked_for_erasure(volume)
 
 
@@ -41,8 +43,8 @@ def why_no_last_copy(volume: storage.PersistentVolume) -> str:
         copies = read_copies(volume)
     except BadRequest as error:
         return error.message
-    # `problem` is why the last update of the replica failed. A volume is "on hold" while no pod may start
-    # with it. That counts as a reason only if no task, such as a move or a restore, is in progress.
+    # `problem` is why the last update of the replica failed, and `why_held` is why no pod may start with the
+    # volume. The latter counts only if no task, such as a move to another node or a restore, is in progress.
     return copies.problem or ("" if copies.task else volumes.why_held(volume))
 
 
@@ -54,7 +56,7 @@ def claim_of(volume: storage.PersistentVolume) -> tuple[str, str]:
 def volumes_due_for_last_copy(
     all_volumes: Iterable[storage.PersistentVolume], node: str, pods: Iterable[core.Pod]
 ) -> list[storage.PersistentVolume]:
-    """Returns the volumes on `node` that lack their last copy, and that none of its `pods` uses any more."""
+    """Returns the volumes stored on `node` that lack their last copy, and that none of its `pods` uses."""
     running = [pod for pod in pods if pod.status.phase not in FINISHED]
     used = {(pod.metadata.namespace, name) for pod in running for name in volumes.claim_names(pod)}
     unused = [

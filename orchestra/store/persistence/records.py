@@ -14,7 +14,7 @@ little-endian. The sizes below are in bytes.
                                               1  end mark, 0xa5
 
 Records have consecutive indexes. `batch` is the index of the first record that was written and synced
-together with this one.
+together with this one. `type` says what the payload is, and `wal.py` and `snapshots.py` define its values.
 
 After a crash, the reader must distinguish a torn (interrupted) write, which may be cut off, from damage to
 durable data, which must not be ignored. Two features allow that. The head has its own checksum: if it matches

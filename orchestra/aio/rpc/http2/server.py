@@ -1,8 +1,9 @@
-"""The server of Orchestra's own gRPC implementation. It implements `rpc.contract.EngineServer`.
+"""The server of Orchestra's own gRPC implementation.
 
-`RpcServer` creates it. It opens the listening sockets and connects the other parts: an `Acceptor` runs the
-TLS handshakes, a `ServerConnection` serves each HTTP/2 connection, an `Http1Handover` serves each HTTP/1
-connection, and all of them share one `ServerState`.
+`RpcServer` creates it, and uses it through the interface `rpc.contract.EngineServer`. It opens the listening
+sockets and connects the other parts. An `Acceptor` runs the TLS handshakes, and until its handshake is done,
+a connection is a `PendingConnection`. Then a `ServerConnection` serves it if it is HTTP/2, and an
+`Http1Handover` if it is HTTP/1. All connections share one `ServerState`.
 """
 
 import asyncio
@@ -34,7 +35,8 @@ from orchestra.aio.rpc.web import HttpHandler
 from orchestra.base.addresses import host_and_port
 
 _BACKLOG: Final = 1024
-# The delay for acknowledging a ping that closely follows another. It is far below any keep-alive timeout.
+# The delay for acknowledging a ping that closely follows another. Some gRPC clients ping after each response,
+# and immediate acknowledgments would double the system calls. It is far below any keep-alive timeout.
 _PING_DELAY_SECONDS: Final = 0.1
 
 
@@ -42,6 +44,7 @@ class Http2Server:
     """Serves gRPC methods, and optionally plain HTTP requests, on one port.
 
     methods: the gRPC methods, by path.
+    keepalive: how often to ping clients, and when to give up on them. The default is tuned for node agents.
     calls_max: the limit of concurrent calls on all connections together.
     tls: None for plain text only.
     is_guarded: callers are authenticated. At the connection limit, an unauthenticated connection is then
@@ -80,6 +83,7 @@ class Http2Server:
             partial(ServerConnection, self._state),
             tls,
             self._state.connections,
+            # The limit on connections, which depends on the limit on file descriptors.
             connections_max(),
             self._state.close_oldest_unauthenticated if is_guarded else None,
             partial(Http1Handover, self._state) if web else None,
@@ -115,6 +119,7 @@ class Http2Server:
 
     async def listen_on(self, bound: socket.socket) -> None:
         """Accepts connections on an additional bound TCP socket, which the server closes when it stops."""
+        # `accept_at` also accepts the other connections that wait at this socket.
         accept = partial(self._acceptor.accept_at, bound)
         self._servers.append(
             await asyncio.get_running_loop().create_server(accept, sock=bound, backlog=_BACKLOG)

@@ -1,6 +1,10 @@
 """Adds the REST routes for monitoring: the API metrics.k8s.io, and `nodes/proxy`.
 
 `orchestra.api.rest.assembly` calls it when it assembles a master's REST API.
+
+The arguments of a `RestRoute` are the API version, the resource, the kind, and a function that returns the
+kind's protobuf class (`message`), or None if no object is sent. `is_stream` marks long-running requests,
+which have no deadline. `with_admission` makes a handler run only if admission control allows the request.
 """
 
 from orchestra.api.requests.pod_streams import PodStreams
@@ -17,11 +21,12 @@ from orchestra.store.objects import ObjectStore
 def add_monitoring(
     routes: Routes, objects: ObjectStore, usage: MetricsService, pod_streams: PodStreams
 ) -> None:
-    """Adds the routes. `usage` has the agents' measurements, and `pod_streams` opens streams to nodes."""
+    """Adds the routes. `usage` has the use of CPU and memory, and `pod_streams` opens streams to nodes."""
     api = UsageApi(usage, objects.clock)
     version = "metrics.k8s.io/v1beta1"
     node_handlers = {"get": api.nodes, "list": api.nodes}
     pod_handlers = {"get": api.pods, "list": api.pods}
+    # `NodeProxy` gets `usage` because it emulates the kubelet's endpoints, such as /stats/summary.
     proxy_handlers = {ANY_VERB: with_admission(objects, NodeProxy(objects, usage, pod_streams).answer)}
     routes.add(
         RestRoute(

@@ -1,6 +1,10 @@
 """Adds the REST routes for a pod's log, exec, attach, portforward and proxy, and for a Service's proxy.
 
 `orchestra.api.rest.assembly` calls it when it assembles a master's REST API.
+
+The arguments of a `RestRoute` are the API version, the resource, the kind, and a function that returns the
+kind's protobuf class (`message`), or None if no object is sent. `is_stream` marks long-running requests,
+which have no deadline. `with_admission` makes a handler run only if admission control allows the request.
 """
 
 from collections.abc import Sequence
@@ -66,7 +70,7 @@ def add_pod_streams(routes: Routes, objects: ObjectStore, pod_streams: PodStream
 
 
 def _require_create(call: RestCall, attributes: Attributes) -> Sequence[Attributes]:
-    """Requires the verb `create` even for a GET.
+    """Returns what the caller must be authorized for: the request's attributes, with the verb `create`.
 
     A WebSocket begins with a GET, which must not let a role that may only read run commands.
     """

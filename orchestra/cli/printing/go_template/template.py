@@ -1,7 +1,8 @@
 """Runs a Go template on a JSON value, for `-o go-template`.
 
 It counts the evaluation steps, so that no template runs forever. The terms (action, pipeline, dot) are those
-of Go's text/template.
+of Go's text/template. A `Body` is a sequence of literal texts and actions. An action such as `if` encloses
+two of them: its `body`, and `otherwise`, which is the part after `{{else}}`.
 """
 
 from collections import ChainMap
@@ -102,6 +103,7 @@ class _Run:
         self.output.append("<no value>" if value is None else format_value(value))
 
     def body(self, body: Body, scope: _Scope) -> str:
+        # Limits the nesting, so that a recursive template cannot overflow Python's stack.
         check_depth(scope.depth)
         self._count()
         scope = scope._replace(depth=scope.depth + 1)
@@ -151,6 +153,7 @@ class _Run:
         for first, *rest in pipeline.commands:
             value = self._value(first, scope, rest + piped)
             piped = [Operand("constant", value)]
+        # `declares` is true for `$x := ...`, and false for `$x = ...`.
         for name in pipeline.variables:
             (scope.variables if pipeline.declares else scope.variables_with(name))[name] = value
         return value

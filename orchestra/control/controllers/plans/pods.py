@@ -26,7 +26,7 @@ _PHASE_ORDER: Mapping[str, int] = {"Pending": 0, "Unknown": 1, "Running": 2}
 class PodActions:
     """The changes to make to the pods of one workload. `workloads.pod_control.PodControl` performs them."""
 
-    # The pods to adopt and to release.
+    # The pods to adopt, the pods to release, and all pods that the workload controls after that.
     ownership: OwnershipPlan[core.Pod] = field(default_factory=lambda: OwnershipPlan((), (), ()))
     # The pods to create. Identical pods are the same message object, repeated.
     create: tuple[core.Pod, ...] = ()
@@ -66,6 +66,7 @@ def is_relevant_pod_change(old: core.Pod | None, new: core.Pod | None) -> bool:
         or is_deleting(old) != is_deleting(new)
         or is_finished(old) != is_finished(new)
         or old.metadata.ownerReferences != new.metadata.ownerReferences
+        # `labels_of` returns the labels as a sorted tuple.
         or labels_of(old) != labels_of(new)
     )
 
@@ -95,7 +96,7 @@ def is_active(pod: core.Pod) -> bool:
 
 
 def ready_since_ns(pod: core.Pod) -> int | None:
-    """Returns the wall time at which the pod became ready, or None if it is not ready or has no such time."""
+    """Returns when the pod became ready, in Unix nanoseconds. None if it is unready or has no such time."""
     ready = condition(pod, "Ready")
     if ready is None or ready.status != "True" or not ready.HasField("lastTransitionTime"):
         return None

@@ -1,7 +1,12 @@
 """Implements the key-value `Store` protocol as a client of an external etcd cluster.
 
 A master uses it instead of the built-in Raft store when it is given an etcd://HOST:PORT address.
-`connection.py` handles retries and failover between etcd's members, and `watch.py` serves the watches.
+`connection.py` handles retries and failover between etcd's members, and `watch.py` serves the watches from
+one shared etcd watch of all keys, a `ChangeStream`.
+
+`connection.call` passes its function an `endpoint`, which is one etcd member. `repeatable` says that the call
+is idempotent, and `request` serves only for error messages. The gRPC metadata from `endpoint.login` has the
+authentication token. `metadata_requiring_leader` also makes a call fail if the member has no Raft leader.
 """
 
 import asyncio
@@ -55,6 +60,8 @@ class EtcdStore:
         # The newest revision to which etcd is known to be compacted.
         self._compacted_at = 0
         self._watches = EtcdWatches(revision, lambda: self._revision, self._open_stream)
+        # The supervisor runs named background tasks, and restarts those that crash. The first one reads the
+        # ChangeStream, and the second moves it to another member when it stalls.
         self._supervisor = Supervisor("etcd", rng=connection.rng)
         self._supervisor.start("changes", self._watches.run)
         self._supervisor.start("changes/watchdog", self._watches.restart_when_stalled)
@@ -215,7 +222,10 @@ class EtcdStore:
         return answer
 
     async def txn(self, request: Txn) -> TxnResult:
-        """Runs a transaction in etcd. Raises: CommandRefused, StoreUnavailable, NoSpace."""
+        """Runs a transaction in etcd.
+
+        Raises: CommandRefused if it is rejected and has changed nothing; StoreUnavailable, NoSpace.
+        """
         check_txn(request)
         message = messages.txn_request(request)
         try:

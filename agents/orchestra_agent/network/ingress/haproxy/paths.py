@@ -5,6 +5,11 @@ path of an Ingress or a Gateway API route. A path is compared as a backend might
 percent-decoded, without dot segments, and with one slash for any run of slashes and backslashes. Only the
 bytes that a HAProxy map cannot hold stay encoded. The backend gets the path as it was sent, except that dot
 segments are resolved. This module does no I/O.
+
+A `routes.Match` is the path condition of a routing rule: an exact path, a prefix or a regular expression
+("pattern"). `UnservableRule` means that the proxy cannot serve that routing rule. All other "rules" here are
+lines of HAProxy's configuration. `escape_word` makes a text one word of such a line, `escape_format` doubles
+the `%` of literal text in a log-format string, and `quote_argument` quotes a converter's argument.
 """
 
 import re
@@ -65,10 +70,11 @@ NORMALIZATION_RULES: Final = (
 
 
 def normalized_path(match: routes.Match) -> str:
-    """Returns a rule's exact path or prefix in normalized form. Raises: UnservableRule.
+    """Returns a routing rule's exact path or prefix in normalized form. Raises: UnservableRule.
 
     Bytes that are not valid UTF-8 are returned as surrogates.
     """
+    # `checked_text` rejects a text that is too long or has a null character. "the path" is for its error.
     path = re.sub(rb"[/\\]+", b"/", unquote_to_bytes(checked_text(match.value, "the path")))
     if path[:1] not in (b"", b"/"):
         raise UnservableRule(f"the path {quote_for_message(match.value)} does not begin with a slash")
@@ -116,6 +122,7 @@ def _template_rules(template: str, pattern: str) -> list[str]:
 
     The groups keep the client's encoding, unless the pattern matches only the decoded path.
     """
+    # This is the pattern anchored at both ends, with a limit on backtracking.
     whole = anchored_pattern(pattern)
     filled = _regsub(whole, re.sub(r"\$([1-9])", r"\\\1", template))
     encoded_again = f"var(txn.path),url_dec,{filled},url_enc,regsub(%2F,/,g)"
