@@ -6,7 +6,7 @@ Each verb's module lists its commands in a tuple `COMMANDS`, where `main.py` loo
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, NamedTuple
 
-from orchestra.cli.flags import GLOBALS, Flag
+from orchestra.cli.flags import GLOBAL_FLAGS, Flag
 from orchestra.cli.session import Session
 
 
@@ -88,4 +88,4 @@ def _with_choices(flag: Flag) -> str:
 
 def global_help() -> str:
     """The text of `orchestra options`."""
-    return "The following options can be passed to any command:\n\n" + _flag_help(GLOBALS) + "\n"
+    return "The following options can be passed to any command:\n\n" + _flag_help(GLOBAL_FLAGS) + "\n"

@@ -277,7 +277,7 @@ def split_verb(flags: Sequence[Flag], arguments: Sequence[str]) -> tuple[str, li
 
 
 VERBOSITY = Flag("v", "Print more: the cause of errors; -v=2 also logs requests.", "v", type="level")
-GLOBALS: tuple[Flag, ...] = (
+GLOBAL_FLAGS: tuple[Flag, ...] = (
     Flag(
         "server",
         "The master's address, HOST:PORT, several with commas (else $ORCHESTRA_SERVER, or the context's).",

@@ -21,7 +21,7 @@ from orchestra.base.startup.lazy_protobuf import defer_python_messages
 from orchestra.base.system.portability import IS_WINDOWS
 from orchestra.cli.command import Command, global_help
 from orchestra.cli.config import resolve_settings
-from orchestra.cli.flags import GLOBALS, Flag, parse, split_verb
+from orchestra.cli.flags import GLOBAL_FLAGS, Flag, parse, split_verb
 from orchestra.cli.invocation import (
     FAILED,
     INTERRUPTED,
@@ -250,7 +250,7 @@ def parse_command_line(
     exit code instead.
     """
     errors = err or sys.stderr
-    verb, rest = split_verb(GLOBALS, arguments)
+    verb, rest = split_verb(GLOBAL_FLAGS, arguments)
     name = verb
     try:
         if not verb or verb in ("help", "options"):
@@ -258,7 +258,7 @@ def parse_command_line(
             return OK
         command, rest = _load_command(verb, rest)
         name = command.name
-        parsed = parse((*command.flags, *GLOBALS), rest)
+        parsed = parse((*command.flags, *GLOBAL_FLAGS), rest)
         # The arguments after `--` are ordinary ones, unless the verb takes a command to run in a container.
         if not command.takes_command:
             parsed.arguments += parsed.trailing_arguments or []
@@ -312,7 +312,7 @@ def find_command(arguments: Sequence[str]) -> tuple[Command, list[str]]:
 
     Raises: UsageError for an unknown command.
     """
-    return _load_command(*split_verb(GLOBALS, arguments))
+    return _load_command(*split_verb(GLOBAL_FLAGS, arguments))
 
 
 def _load_command(verb: str, rest: list[str]) -> tuple[Command, list[str]]:
@@ -328,7 +328,7 @@ def _load_command(verb: str, rest: list[str]) -> tuple[Command, list[str]]:
     }
     command = commands[verb]
     while command.commands:
-        word, remaining = split_verb((*_all_flags(command), *GLOBALS), rest)
+        word, remaining = split_verb((*_all_flags(command), *GLOBAL_FLAGS), rest)
         found = next((sub for sub in command.commands if word and sub.name == f"{command.name} {word}"), None)
         if found is None:
             if word and not {"-h", "--help"}.intersection(rest):
@@ -348,7 +348,7 @@ def _all_flags(command: Command) -> list[Flag]:
 def _help(verb: str, rest: list[str]) -> str:
     if verb == "options":
         return global_help()
-    parsed = parse(GLOBALS, rest)
+    parsed = parse(GLOBAL_FLAGS, rest)
     if parsed.arguments:
         command, _ = _load_command(parsed.arguments[0], parsed.arguments[1:])
         return command.help()

@@ -1,8 +1,9 @@
 """Compiles and matches expensive regular expressions in a child process of the master.
 
-RE2 holds the GIL while it compiles, so a thread would not protect the event loop. A pattern of a few hundred
-characters can take minutes. `objects.cel.patterns` calls `compile_and_match` from the threads that validate
-objects. The process starts with the first such pattern, and exits when it has been idle for a while.
+The patterns come from users, for example in CEL rules. RE2 holds the GIL while it compiles, so a thread would
+not protect the event loop. A pattern of a few hundred characters can take minutes. `objects.cel.patterns`
+calls `compile_and_match` from the threads that validate objects. The process starts with the first such
+pattern, and exits when it has been idle for a while.
 
 This module is also the child's program. Requests and responses are tuples, marshalled over stdin and stdout.
 """
@@ -34,6 +35,9 @@ def compile_and_match(
     pattern: bytes, memory_bytes: int, text: bytes, matches_max: int
 ) -> PatternAnswer | None:
     """Compiles a pattern within a memory limit, and finds its first `matches_max` matches in a text. Blocks.
+
+    The answer has RE2's error message or "", the size of the compiled pattern, the CPU time of compiling, and
+    the start and end of each match.
 
     Returns None if that takes more than CPU_SECONDS_MAX. Raises: Unavailable if the process does not work.
     """

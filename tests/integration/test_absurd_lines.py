@@ -15,7 +15,7 @@ from orchestra.cli import main
 from orchestra.cli.command import Command
 from orchestra.cli.daemons import agent
 from orchestra.cli.daemons import master_flags as master
-from orchestra.cli.flags import GLOBALS, Flag
+from orchestra.cli.flags import GLOBAL_FLAGS, Flag
 from tests.integration.api_master import serving
 from tests.waiting import DEADLINE_SECONDS
 
@@ -114,7 +114,7 @@ def absurd(verb: str) -> Iterator[list[str]]:
     for command in commands(verb):
         # A made-up server name would be looked up.
         flags: list[Flag | None] = [
-            f for f in (*command.flags, *GLOBALS) if f.name not in ("server", "help", "v")
+            f for f in (*command.flags, *GLOBAL_FLAGS) if f.name not in ("server", "help", "v")
         ]
         for flag in (*flags, None):
             for value in chance.sample(VALUES, VALUES_EACH):

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from orchestra.cli.flags import GLOBALS, parse
+from orchestra.cli.flags import GLOBAL_FLAGS, parse
 from orchestra.cli.main import find_command
 
 
@@ -15,5 +15,5 @@ def test_every_line_is_understood(release: Path) -> None:
         command, rest = find_command(words.split())
         assert (command.name, rest) == (words, [])
         for form in forms:
-            parsed = parse((*command.flags, *GLOBALS), form.split(" "))
+            parsed = parse((*command.flags, *GLOBAL_FLAGS), form.split(" "))
             assert (len(parsed.given_flags), parsed.arguments) == (1, []), f"{words} {form}"

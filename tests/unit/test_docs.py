@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.cli.command import Command, global_help
-from orchestra.cli.flags import GLOBALS, parse
+from orchestra.cli.flags import GLOBAL_FLAGS, parse
 from orchestra.cli.main import VERBS, find_command
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -38,7 +38,7 @@ def test_commands_are_understood(path: Path) -> None:
     for words in commands(path):
         command, rest = find_command(words)
         assert command.run or command.run_standalone, words
-        parse((*command.flags, *GLOBALS), rest)
+        parse((*command.flags, *GLOBAL_FLAGS), rest)
 
 
 def test_commands_are_found() -> None:

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.flags import GLOBALS, Flag, parse
+from orchestra.cli.flags import GLOBAL_FLAGS, Flag, parse
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import KINDS, NAMESPACE, NODE, POD, Kind, kind_named
 from orchestra.objects.kinds.served import served_named
@@ -160,14 +160,14 @@ async def _completions_for(session: Session, words: Sequence[str]) -> list[str]:
     arguments = [word for word in before if not word.startswith("-")]
     if not arguments:
         if current.startswith("-"):
-            return _complete_flag_names(GLOBALS, current)
+            return _complete_flag_names(GLOBAL_FLAGS, current)
         # Each verb maps to its module, its heading in the help, and its summary.
         return [f"{verb}\t{summary}" for verb, (_, _, summary) in VERBS.items() if verb.startswith(current)]
     try:
         command, rest = find_command(before)
     except (OrchestraError, ImportError):
         return []
-    flags = (*command.flags, *GLOBALS)
+    flags = (*command.flags, *GLOBAL_FLAGS)
     value_flag = _flag_expecting_value(flags, before[-1] if before else "")
     if value_flag is not None:
         return await _complete_flag_value(session, value_flag, current)

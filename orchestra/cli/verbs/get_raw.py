@@ -7,7 +7,7 @@ server and not the REST API. `get.py` calls this module.
 import re
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.cli.flags import GLOBALS
+from orchestra.cli.flags import GLOBAL_FLAGS
 from orchestra.cli.session import Session
 from orchestra.cli.standard_output import ByteWriter
 from orchestra.client.proxy import TIMEOUT_S, proxy_request
@@ -19,7 +19,7 @@ _PROXY_PATH = re.compile(r"/api/v1/namespaces/([^/?]+)/(pods|services)/([^/?]+)/
 async def get_raw(session: Session) -> int:
     """Prints the response body for the path of --raw. Raises OrchestraError for a status of 300 or more."""
     session.reject_arguments()
-    if other_flags := set(session.given_flags) - {"raw", *(flag.name for flag in GLOBALS)}:
+    if other_flags := set(session.given_flags) - {"raw", *(flag.name for flag in GLOBAL_FLAGS)}:
         raise UsageError(f"--raw and --{min(other_flags)} exclude each other")
     parsed = _PROXY_PATH.fullmatch(session.options.raw)
     if parsed is None:

@@ -1,7 +1,8 @@
 """Represents an image while it is built or copied: its manifests, and where to get each of its blobs.
 
 An `ImageTree` is either one manifest or an index of further trees. Builds and archives produce it, and
-`transfers.py` uploads it to a registry.
+`transfers.py` uploads it to a registry. A `NodeTarget` is a platform, a Python version and a C library:
+either those that a node has, or those that an image needs.
 """
 
 import json
@@ -80,6 +81,7 @@ class ImageTree(NamedTuple):
         if not self.images:
             return self
         # `node.kernel` is the platform of the node's kernel, which may be 64-bit under 32-bit programs.
+        # `choose` returns the descriptor that suits the node best. The index's media type does not matter.
         entry = Index("", tuple(each.descriptor for each in self.images)).choose(node.kernel, node)
         return next(each for each in self.images if each.descriptor == entry).image_for_node(node)
 
@@ -107,6 +109,7 @@ def descriptor_of(media_type: str, data: bytes) -> Descriptor:
 def image_of(config: bytes, layers: Sequence[Blob]) -> ImageTree:
     """Returns the image made of a config and its layers, which are given lowest first."""
     own = Blob(descriptor_of(media_types.OCI_CONFIG, config), config)
+    # `document` returns a descriptor in its JSON form.
     parts = {"config": own.descriptor.document(), "layers": [each.descriptor.document() for each in layers]}
     return _image(media_types.OCI_MANIFEST, parts)._replace(blobs=[own, *layers])
 

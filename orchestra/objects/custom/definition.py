@@ -20,8 +20,8 @@ from orchestra.pb import apiextensions
 class CustomDefinition(KindDefinition):
     """The kind and the versions of a valid CustomResourceDefinition. A change creates a new instance.
 
-    It keeps no reference to the message, and compiles a schema only when an object needs it. It uses the
-    names in `status.acceptedNames`, or those in the spec until any are accepted.
+    It keeps no reference to the CustomResourceDefinition itself, and compiles a schema only when an object
+    needs it. It uses the names in `status.acceptedNames`, or those in the spec until any are accepted.
     """
 
     # The versions that are served. There may be none.
@@ -44,6 +44,7 @@ class CustomDefinition(KindDefinition):
         if sum(entry.storage for entry in spec.versions) != 1:
             raise BadRequest(f'the CustomResourceDefinition "{self.name}" needs exactly one storage version')
         self._revision = _revision_key(crd)
+        # The object that stands for this custom kind. Revisions with the same names get the same instance.
         self.kind = added_kind(spec.group, names.kind, names.plural, namespaced=spec.scope == "Namespaced")
         # None for the conversion strategy `None`, where converting only changes the apiVersion and prunes.
         self.webhook: apiextensions.WebhookConversion | None = (
@@ -54,9 +55,9 @@ class CustomDefinition(KindDefinition):
             for entry in spec.versions
         ]
         self.versions = {entry.api_version: entry for entry in versions}
-        self.forms = [form for form, entry in zip(versions, spec.versions, strict=True) if entry.served]
+        self.forms = [each for each, entry in zip(versions, spec.versions, strict=True) if entry.served]
         self.storage = next(
-            form for form, entry in zip(versions, spec.versions, strict=True) if entry.storage
+            each for each, entry in zip(versions, spec.versions, strict=True) if entry.storage
         )
         for entry in versions:
             entry.definition = self
@@ -104,5 +105,6 @@ def _deprecation_warning(
         return version.deprecationWarning
     text = f"{spec.group}/{version.name} {spec.names.kind} is deprecated"
     usable = [entry.name for entry in spec.versions if entry.served and not entry.deprecated]
+    # `version_rank` sorts in Kubernetes' order of preference: v2, v1, v1beta1, v1alpha1.
     best = min([version.name, *usable], key=lambda name: (version_rank(name), name))
     return text if best == version.name else f"{text}; use {spec.group}/{best} {spec.names.kind}"

@@ -1,7 +1,7 @@
-"""Field documentation for the nested messages of PersistentVolumes and PersistentVolumeClaims.
+"""Field documentation for the nested types of PersistentVolumes and PersistentVolumeClaims.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself.
+`orchestra explain` and the OpenAPI documents show these texts. The keys are the name of an API type (a
+protobuf message) and then a field name. The field name "" describes the type itself.
 """
 
 from collections.abc import Mapping

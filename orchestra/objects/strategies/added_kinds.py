@@ -17,8 +17,10 @@ class CustomStrategy(Strategy[ApiObject]):
 
     has_generation = True
     update_requires_resource_version = True
+    # A write of the `status` subresource through the REST API updates no field of the metadata.
     metadata_writable_via_status = ()
-    # Custom objects may contain more JSON values than most built-in kinds.
+    # The maximum number of JSON values in an object. Custom objects may have as many as the parser accepts in
+    # one document, which is more than most built-in kinds may have.
     values_max = DOCUMENT_VALUES_MAX
 
 

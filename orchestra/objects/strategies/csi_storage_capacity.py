@@ -21,12 +21,14 @@ class CsiStorageCapacityStrategy(Strategy[storage.CSIStorageCapacity]):
 
     update_requires_resource_version = True
     columns = ("NAME", "CREATED AT")
+    # The descriptions of the fields, for `orchestra explain` and OpenAPI.
     docs = CSI_DOCS
 
     def validate(self, errors: FieldErrors, obj: storage.CSIStorageCapacity) -> None:
         validate_label_selector(errors, obj.nodeTopology, "nodeTopology")
         errors.check("storageClassName", obj.storageClassName, names.dns_subdomain)
         if obj.HasField("capacity"):
+            # This reports an error unless the Quantity's text, `string`, is a valid non-negative amount.
             errors.quantity("capacity", obj.capacity.string)
 
     def validate_update(
@@ -39,11 +41,12 @@ class CsiStorageCapacityStrategy(Strategy[storage.CSIStorageCapacity]):
             errors.immutable("storageClassName", new.storageClassName)
 
     def warnings(self, obj: storage.CSIStorageCapacity) -> Iterator[Violation]:
-        from orchestra.objects.validation.deprecations import DEPRECATED_NODE_LABELS, expression_warnings
+        from orchestra.objects.validation.deprecations import WARNING_BY_DEPRECATED_LABEL, expression_warnings
 
+        # Both parts of the selector get a warning for each deprecated node label that they use.
         yield from expression_warnings(obj.nodeTopology.matchExpressions, "nodeTopology")
-        for key in sorted(DEPRECATED_NODE_LABELS.keys() & obj.nodeTopology.matchLabels):
-            yield Violation(f"nodeTopology.matchLabels.{key}", DEPRECATED_NODE_LABELS[key])
+        for key in sorted(WARNING_BY_DEPRECATED_LABEL.keys() & obj.nodeTopology.matchLabels):
+            yield Violation(f"nodeTopology.matchLabels.{key}", WARNING_BY_DEPRECATED_LABEL[key])
 
     def table_row(self, obj: storage.CSIStorageCapacity, now_ns: int) -> list[str]:
         return [obj.metadata.name, format_time(obj.metadata.creationTimestamp)]

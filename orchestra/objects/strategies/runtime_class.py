@@ -18,7 +18,7 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import node
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The texts for `orchestra explain` and OpenAPI, by type and field. The key "" describes the type itself.
 DOCS = {
     "RuntimeClass": {
         "": "A configuration of the runtime, which pods select with spec.runtimeClassName.",
@@ -69,10 +69,11 @@ class RuntimeClassStrategy(Strategy[node.RuntimeClass]):
             errors.immutable("handler", new.handler)
 
     def warnings(self, obj: node.RuntimeClass) -> Iterator[Violation]:
-        from orchestra.objects.validation.deprecations import DEPRECATED_NODE_LABELS
+        from orchestra.objects.validation.deprecations import WARNING_BY_DEPRECATED_LABEL
 
-        for key in sorted(DEPRECATED_NODE_LABELS.keys() & obj.scheduling.nodeSelector):
-            yield Violation("scheduling.nodeSelector", DEPRECATED_NODE_LABELS[key])
+        for key in sorted(WARNING_BY_DEPRECATED_LABEL.keys() & obj.scheduling.nodeSelector):
+            yield Violation("scheduling.nodeSelector", WARNING_BY_DEPRECATED_LABEL[key])
+        # A handler that no node provides gets a warning.
         if warning := handler_warning(obj.handler):
             yield Violation("handler", warning)
 

@@ -89,13 +89,13 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
             errors.immutable("volumeBindingMode", new.volumeBindingMode)
 
     def warnings(self, obj: storage.StorageClass) -> Iterator[Violation]:
-        from orchestra.objects.validation.deprecations import DEPRECATED_NODE_LABELS
+        from orchestra.objects.validation.deprecations import WARNING_BY_DEPRECATED_LABEL
 
         for index, term in enumerate(obj.allowedTopologies):
             for number, expression in enumerate(term.matchLabelExpressions):
-                if expression.key in DEPRECATED_NODE_LABELS:
+                if expression.key in WARNING_BY_DEPRECATED_LABEL:
                     path = f"allowedTopologies[{index}].matchLabelExpressions[{number}].key"
-                    yield Violation(path, DEPRECATED_NODE_LABELS[expression.key])
+                    yield Violation(path, WARNING_BY_DEPRECATED_LABEL[expression.key])
 
     def table_row(self, obj: storage.StorageClass, now_ns: int) -> list[str]:
         return [

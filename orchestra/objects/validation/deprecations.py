@@ -13,7 +13,7 @@ from orchestra.objects.validation.pod.known_annotations import CONTAINER_SECCOMP
 from orchestra.pb import core, meta
 
 # The warning for each deprecated label of nodes.
-DEPRECATED_NODE_LABELS = {
+WARNING_BY_DEPRECATED_LABEL = {
     "beta.kubernetes.io/arch": 'deprecated since v1.14; use "kubernetes.io/arch" instead',
     "beta.kubernetes.io/os": 'deprecated since v1.14; use "kubernetes.io/os" instead',
     "beta.kubernetes.io/instance-type": (
@@ -85,8 +85,8 @@ def annotation_warnings(template: core.Pod | core.PodTemplateSpec, path: str) ->
 def node_label_warnings(spec: core.PodSpec, path: str) -> Iterator[Violation]:
     """Warns of each deprecated label by which a pod chooses its nodes, and of invalid label values."""
     for key in sorted(spec.nodeSelector):
-        if key in DEPRECATED_NODE_LABELS:
-            yield Violation(f"{path}.nodeSelector[{key}]", DEPRECATED_NODE_LABELS[key])
+        if key in WARNING_BY_DEPRECATED_LABEL:
+            yield Violation(f"{path}.nodeSelector[{key}]", WARNING_BY_DEPRECATED_LABEL[key])
     affinity = spec.affinity.nodeAffinity
     affinity_path = f"{path}.affinity.nodeAffinity"
     yield from node_selector_warnings(
@@ -118,8 +118,8 @@ def expression_warnings(
 
 
 def _key_warning(key: str, path: str) -> Iterator[Violation]:
-    if key in DEPRECATED_NODE_LABELS:
-        yield Violation(path, f"{key} is {DEPRECATED_NODE_LABELS[key]}")
+    if key in WARNING_BY_DEPRECATED_LABEL:
+        yield Violation(path, f"{key} is {WARNING_BY_DEPRECATED_LABEL[key]}")
 
 
 def _invalid_value_warnings(term: core.NodeSelectorTerm, path: str) -> Iterator[Violation]:

@@ -8,7 +8,7 @@ import pytest
 from orchestra.base.errors import UsageError
 from orchestra.cli.daemons import agent, master_flags
 from orchestra.cli.daemons.flag_sources import FlagSources, check_values
-from orchestra.cli.flags import GLOBALS, parse
+from orchestra.cli.flags import GLOBAL_FLAGS, parse
 from orchestra.hosts.services.flag_file import parse_entries
 from orchestra.objects.syntax.tree import Unreadable
 
@@ -27,7 +27,7 @@ def sources(role, text, *line, **variables):
     if text is not None:
         Path("f").write_text(text)
         line = ("--config=f", *line)
-    parsed = parse((*ROLES[role].FLAGS, *GLOBALS), line)
+    parsed = parse((*ROLES[role].FLAGS, *GLOBAL_FLAGS), line)
     return FlagSources(role, ROLES[role].FLAGS, parsed.options, parsed.given_flags, variables)
 
 

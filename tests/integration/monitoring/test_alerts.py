@@ -16,7 +16,7 @@ from urllib.parse import urlencode
 
 import pytest
 
-from orchestra.cli.flags import GLOBALS, parse
+from orchestra.cli.flags import GLOBAL_FLAGS, parse
 from orchestra.cli.main import find_command
 from orchestra.hosts.local.cluster import free_port
 from tests.integration.monitoring.shipped import (
@@ -225,4 +225,4 @@ def test_an_alert_has_a_severity_and_names_a_command_that_is_understood(name: st
     for line in lines:
         command, rest = find_command(shlex.split(line))
         assert command.run or command.run_standalone, line
-        parse((*command.flags, *GLOBALS), rest)
+        parse((*command.flags, *GLOBAL_FLAGS), rest)

@@ -1,10 +1,10 @@
 import pytest
 
 from orchestra.base.errors import UsageError
-from orchestra.cli.flags import GLOBALS, Flag, parse, parse_duration, split_verb
+from orchestra.cli.flags import GLOBAL_FLAGS, Flag, parse, parse_duration, split_verb
 
 FLAGS = (
-    *GLOBALS,
+    *GLOBAL_FLAGS,
     Flag("output", "", "o"),
     Flag("all-namespaces", "", "A", type="bool"),
     Flag("watch", "", "w", type="bool"),
@@ -116,7 +116,7 @@ def test_invalid_durations(text: str) -> None:
     ],
 )
 def test_verb_is_the_first_argument(line: str, verb: str, rest: str) -> None:
-    assert split_verb(GLOBALS, line.split()) == (verb, rest.split())
+    assert split_verb(GLOBAL_FLAGS, line.split()) == (verb, rest.split())
 
 
 def test_given_list_replaces_the_default() -> None:

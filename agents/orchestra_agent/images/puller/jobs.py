@@ -1,5 +1,8 @@
 """The main loop of the puller, the agent's child process that downloads and unpacks images.
 
+The images are kept in the *store*, a directory on the node. It has a folder for each unpacked layer, and for
+each image a *record*: a folder with its metadata.
+
 The agent (`images/puller_process.py`) sends requests to standard input and reads replies from standard
 output. Each is a line of JSON, whose key `job` has the number of the job. There are two kinds of job.
 
@@ -16,7 +19,8 @@ A *pull* takes these steps:
 3. If the agent lacks the image, it protects the parts from garbage collection, and sends `peers`: the URLs of
    other nodes that have the layers. The puller downloads the layers, and sends `progress` meanwhile.
 
-A *flatten* job merges the layer directories in `flatten` into one tree, in the folder named `key`.
+A *flatten* job merges the layer directories in `flatten` into one tree. It puts that into the folder named
+`key`, in the store's directory `flat`.
 
 Each request also has the node's disk eviction `thresholds`. A job's last reply is empty on success. On
 failure it has `error`, and `is_full` if the disk is full. The agent ends every job with `cancel`, even a
@@ -75,6 +79,7 @@ class JobRunner:
 
     def __init__(self, root: Path) -> None:
         self._layout = ImageStoreLayout(root)
+        # Its `check` raises OSError when a write would take the disk beyond the eviction thresholds.
         self._disk_budget = DiskBudget(root)
         self._layers = LayerFetcher(self._layout, self._disk_budget)
         # Both by job number. A future in `_peers` gets its result when the agent sends `peers`.
@@ -84,6 +89,7 @@ class JobRunner:
 
     async def serve(self) -> None:
         """Reads and runs requests until standard input is closed."""
+        # Folders are built in `staging`. Any that are there now were left unfinished by an earlier puller.
         self._layout.discard(list_entries(self._layout.staging))
         loop = asyncio.get_running_loop()
         requests = asyncio.StreamReader(LINE_BYTES_MAX)
@@ -125,7 +131,11 @@ class JobRunner:
             _reply(job, error=f"pulling has failed unexpectedly, see the agent's log: {error!r:.300}")
 
     async def _pull(self, job: int, request: PullerMessage) -> None:
-        """Pulls an image from the masters, or else from the first mirror or registry that supplies it."""
+        """Pulls an image from the masters, or else from the first mirror or registry that supplies it.
+
+        A `PullSource` is one registry or mirror, with one login or none. A `PullPlan` has the id, the config
+        and the layers of the image that the name has resolved to.
+        """
         reference = parse_reference(request["pull"])
         errors: list[str] = []
         if not reference.host and request["masters"]:
@@ -149,6 +159,8 @@ class JobRunner:
         if request["only_masters"] or request["only_folders"]:
             return
         plan = None
+        # Each mirror, and finally the registry itself, has one source for each login and an anonymous one.
+        # `qualified` completes a name as Docker does: nginx:1 becomes docker.io/library/nginx:1.
         for sources in registry_sources(
             reference.qualified(), Path(request["registries"]), request["secrets"], errors
         ):
@@ -167,6 +179,7 @@ class JobRunner:
                         await self._fetch(job, plan, registry, source)
                         return
                 except (RegistryError, FormatError) as error:
+                    # `explain` returns the error's text, with advice for the user.
                     errors.append(source.explain(error))
                     # Another login would not help with these errors, so go on to the next mirror.
                     if not isinstance(error, RegistryError) or error.is_transient:
@@ -244,6 +257,7 @@ def _report_resolved(job: int, plan: PullPlan, source: PullSource) -> None:
     """Reports to the agent which image the name has resolved to: step 2 of a pull.
 
     `key` is the name of the image's record folder. `secret` is the digest of the pull secret that was used.
+    `base` is "node" for an image that runs on top of the node's own files.
     """
     _reply(
         job,
@@ -264,6 +278,7 @@ async def _ask_masters(registry: RegistryClient, source: PullSource) -> PullPlan
     try:
         return await _resolve(registry, source)
     except RegistryError as error:
+        # A reference's `version` is its digest, or else its tag.
         if error.status == 404 and error.path.endswith(f"/manifests/{source.reference.version}"):
             return None
         raise ImageFailure(

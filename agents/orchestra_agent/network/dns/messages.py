@@ -3,7 +3,8 @@
 dnslib does most of the work. This module adds the checks and limits that dnslib lacks, and truncation.
 
 dnslib abbreviates the header's fields. `q`, `a`, `auth` and `ar` count the entries of the question, answer,
-authority and additional sections; `qr`, `aa`, `tc`, `rd`, `ra` and `cd` are the RFCs' flags.
+authority and additional sections; `qr`, `aa`, `tc`, `rd`, `ra` and `cd` are the RFCs' flags. Its class `RR`
+is a resource record, and `RD` is a record's data as unparsed bytes.
 
 Source: RFC 1035; RFC 6891 for EDNS; RFC 3597 for records of unknown types.
 """

@@ -66,6 +66,7 @@ class ContainerPlan:
     # Whether the container has these lifecycle hooks.
     post_start: bool = False
     pre_stop: bool = False
+    # The number of the signal that lifecycle.stopSignal names.
     stop_signal: int = _SIGTERM
 
     @property

@@ -10,6 +10,7 @@ import re
 
 from orchestra_agent.runtime.spawner.linux import syscalls
 
+# Values for madvise(2), which `syscalls.advise` calls.
 _MADV_DONTNEED = 4
 _MADV_POPULATE_WRITE = 23
 
@@ -53,5 +54,6 @@ def take_page_faults() -> None:
     for line in lines:
         start, end = (int(each, 16) for each in line.partition(b" ")[0].split(b"-"))
         # Only runs of resident pages are copied: pages that were never used must not begin to take memory.
+        # `resident_pages` returns the result of mincore(2): a byte for each page, 0 unless it is in memory.
         for used in re.finditer(rb"[^\0]+", syscalls.resident_pages(start, end - start)):
             syscalls.advise(start + used.start() * page, len(used[0]) * page, _MADV_POPULATE_WRITE)
