@@ -1,7 +1,8 @@
 """Cleans up after an agent that was killed: stops its containers and removes its network configuration.
 
-The containers are children of the spawner, a separate process that outlives the agent, so that is stopped
-too. `orchestra up` and `orchestra agent --reset` call this module, which does not import the agent itself.
+The containers are children of the spawner, a separate process that outlives the agent, so the spawner is
+stopped too. `orchestra up` and `orchestra agent --reset` call this module, which does not import the agent
+itself.
 """
 
 import asyncio
@@ -20,11 +21,14 @@ async def stop_leftovers(data_dir: Path) -> int:
 
     Returns how many processes it killed. Raises: OrchestraError.
     """
-    # The agent may have died while it had frozen containers to copy their volume.
+    # The agent may have died while it had frozen containers to copy their volume. LOCK_FILE lists the cgroup
+    # files through which they were frozen.
     thaw_abandoned(data_dir / LOCK_FILE)
+    # Connect to the spawner if it still runs, and ask it to end all containers and then itself.
     connection = await LocalRuntime.connect(data_dir)
     if connection is not None:
         await connection.close(stop=True)
+    # Kill the processes that a dead spawner has left behind.
     killed = await asyncio.to_thread(clear_leftovers, data_dir)
     await asyncio.to_thread(remove_network, data_dir)
     return killed

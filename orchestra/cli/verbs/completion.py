@@ -160,6 +160,7 @@ async def _completions_for(session: Session, words: Sequence[str]) -> list[str]:
     arguments = [word for word in before if not word.startswith("-")]
     if not arguments:
         if current.startswith("-"):
+            # GLOBALS are the flags that every command accepts.
             return _complete_flag_names(GLOBAL_FLAGS, current)
         # Each verb maps to its module, its heading in the help, and its summary.
         return [f"{verb}\t{summary}" for verb, (_, _, summary) in VERBS.items() if verb.startswith(current)]
@@ -253,6 +254,8 @@ async def _complete_resources(
         )
     if not words:
         head, comma, last = current.rpartition(",")
+        # A custom kind is offered as PLURAL.GROUP (its `resource`), and a built-in one (in KINDS) as its
+        # plural.
         custom = dict.fromkeys(kind.resource for kind in await _custom_kinds(session))
         names = [*(kind.plural for kind in KINDS), *custom]
         return [head + comma + name for name in names if name.startswith(last)]

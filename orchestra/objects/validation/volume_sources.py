@@ -4,7 +4,9 @@ Orchestra's nodes can mount only a few of these types. The others are checked to
 and rejects the same manifests as Kubernetes. Source: Kubernetes' validateVolumeSource.
 
 A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
-`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+`errors.with_kubernetes_path` records the field path that Kubernetes reports for an error, where ours differs.
+`errors.check` applies a function that returns the problem with a text, or None. Among those functions,
+`names.no_backsteps` rejects a path with a `..` component, and `names.local_path` also an absolute path.
 """
 
 import re

@@ -26,6 +26,7 @@ _DONE_WITH_COOLDOWN: Final = ReconcileResult(cooldown_ns=100_000_000)
 def _local_api_service(name: str) -> apiregistration.APIService:
     """Builds the Local APIService with a name of the form `VERSION.GROUP`."""
     version, _, group = name.partition(".")
+    # BUILT_IN_PRIORITIES has an entry for the name of each built-in APIService.
     group_priority, version_priority = BUILT_IN_PRIORITIES.get(name, CUSTOM_PRIORITIES)
     return apiregistration.APIService(
         metadata=meta.ObjectMeta(
@@ -49,6 +50,7 @@ class LocalApisReconciler:
         self._api_services = context.informers.of(API_SERVICE)
         self.informers = (self._api_services,)
         self._api_services.subscribe(lambda old, new: self.queue.add(_ALL))
+        # This listener is called whenever a CustomResourceDefinition adds, changes or removes a kind.
         context.informers.follow_kinds(lambda kind: self.queue.add(_ALL))
 
     def all_keys(self) -> list[str]:
@@ -60,6 +62,7 @@ class LocalApisReconciler:
         objects = self._objects
         # Wait until this master knows the kinds of all stored CustomResourceDefinitions.
         await objects.defined.catch_up()
+        # `resources()` has each kind once for each API version that serves it, and `stored` is that kind.
         custom = (each for each in objects.kinds.resources() if not each.stored.is_built_in)
         wanted = {*BUILT_IN_PRIORITIES, *(f"{each.version}.{each.group}" for each in custom)}
         # This name stays free for the APIService that metrics-server's manifests create.
@@ -69,6 +72,8 @@ class LocalApisReconciler:
             if existing.metadata.labels.get(AUTOMANAGED_LABEL) != "true" or name in BUILT_IN_PRIORITIES:
                 continue
             if name not in wanted:
+                # The options require the object's uid, and `unless_gone` ignores that it was deleted or
+                # replaced.
                 await unless_gone(objects.delete(API_SERVICE, "", name, delete_options(existing)))
                 continue
             spec = _local_api_service(name).spec

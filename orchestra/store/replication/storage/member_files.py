@@ -1,6 +1,7 @@
 """Opens and closes the data directory of a Raft member, together with the threads that do its disk I/O.
 
-`Member.open` calls it. The directory's own methods block, so they must run on one of these threads.
+`Member.open`, which starts a member, calls this module. The directory's own methods block, so they must run
+on one of these threads.
 """
 
 from collections.abc import Callable
@@ -19,6 +20,7 @@ class MemberFiles:
     """A member's open data directory, with the two threads that do its blocking I/O."""
 
     directory: DataDirectory
+    # The interface to the file system that the directory is on.
     disk: Disk
     # The thread that reads and writes the log.
     log_io: IoThread
@@ -37,8 +39,11 @@ class MemberFiles:
     ) -> Self:
         """Starts the threads, and opens or creates the data directory of member `name`.
 
-        `segment_bytes` is the size of one log file. `bootstrap` has the ids for a new directory, or is None
-        for a cluster of one member. `start_io` starts a thread with the given name. Raises: StorageError.
+        `segment_bytes` is the size of one log file. `bootstrap` has the cluster's id and the member's id for
+        a new directory, or is None for a cluster of one member. `start_io` starts a thread with the given
+        name.
+
+        Raises: StorageError.
         """
         log_io = start_io("member-log")
         opened: list[DataDirectory] = []

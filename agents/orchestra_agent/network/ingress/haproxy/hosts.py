@@ -13,8 +13,16 @@ target, is one of:
     /cKEY:HOST      a chain: the entry /cKEY:HOST:NUMBER. has the target of the chain's first matching rule
 
 A chain is a list of conditional rules in the frontend. It is needed for matches that a map cannot express:
-patterns, methods, headers and query parameters. Only paths whose first rule has such conditions lead to a
-chain. Hosts with the same conditions share one chain. The variable txn.to holds a request's current target.
+patterns (regular expressions), methods, headers and query parameters. Only paths whose first rule has such
+conditions lead to a chain. Hosts with the same conditions share one chain. The variable txn.to holds a
+request's current target.
+
+A "test" is one condition in HAProxy's ACL syntax. `path_tests` returns those for a rule's path, and
+`other_tests` those for its method, headers and query parameters. A rule is "unservable" if HAProxy cannot
+express it or has rejected it. It is then replaced by a rule that responds with 500. The replacement is
+"widened" if it matches more requests than the original, because an invalid condition had to be relaxed.
+
+`digest` returns a hash for use in names, and `section` joins lines and indents them for the configuration.
 """
 
 import re
@@ -66,7 +74,8 @@ class HostPlan:
     # By their keys.
     backends: dict[str, BackendSpec] = field(default_factory=dict)
     steps: set[Step] = field(default_factory=set)
-    # The lines that contain users' texts. HAProxy has to validate them, and may reject them.
+    # The pieces of configuration that contain users' texts. HAProxy has to validate them, and may reject
+    # them.
     snippets: set[str] = field(default_factory=set)
     # Why a rule cannot be served, by the KIND/NAMESPACE/NAME of the object that it came from.
     refused: dict[str, str] = field(default_factory=dict)
@@ -152,6 +161,7 @@ def plan_host(host: routes.Host, front: routes.Front, rejected: Mapping[str, str
 def _level(host: routes.Host) -> int:
     if not host.name.startswith("*."):
         return EXACT if host.name else ALL_NAMES
+    # `one_label` means that the wildcard stands for exactly one label, as in an Ingress.
     return ONE_LABEL if host.one_label else ALL_NAMES - host.name.count(".")
 
 
@@ -211,6 +221,7 @@ def _error_rule(rule: routes.Rule, rejected: Mapping[str, str], plan: HostPlan) 
 
 
 def _outline(original: routes.Rule, compiled: _Rule) -> RuleOutline:
+    """Returns what `serving_order` needs in order to sort a rule: its source, and the literal start of its path."""
     if compiled.is_widened:
         return RuleOutline(original.source, widened_prefix(original.path), is_widened=True)
     path = original.path.value
@@ -231,6 +242,7 @@ def _compile(rule: routes.Rule, front: routes.Front, rejected: Mapping[str, str]
     if rule.HasField("redirect"):
         weights[backends.redirect_backend(rule, front)] = 1
     elif rule.HasField("answer"):
+        # An answer is a fixed response, which the proxy sends itself.
         backend, text = backends.fixed_response_backend(rule)
         weights[backend] = 1
     elif not rule.backends:
@@ -241,6 +253,7 @@ def _compile(rule: routes.Rule, front: routes.Front, rejected: Mapping[str, str]
             weights[backend] = weights.get(backend, 0) + max(reference.weight, 1)
 
     is_conditional = is_pattern or bool(others)
+    # A backend's `rules` are the lines of its section in the configuration.
     snippets = {backend.rules for backend in weights} | set(acls.values() if is_conditional else ())
     rejected_snippets = snippets & rejected.keys()
     if rejected_snippets:
