@@ -6,7 +6,12 @@ has one `Sender`, which also holds the table of open streams and accounts for th
 
 `HEADER` packs a frame's header from three numbers: `length << 8 | type`, the flags, and the stream ID. An
 event is (kind, stream, a value that depends on the kind, whether the peer sends nothing more on the stream).
-`OverheadLimiter` is a leaky bucket for the work that the peer causes; if it overflows, the connection fails.
+A WRITABLE event tells that a stream's queue, `pending`, has been sent. A stream's `local_ended` and
+`remote_ended` tell whether this side and the peer have finished sending.
+
+`OverheadLimiter` is a leaky bucket for the work that the peer causes. `charge` adds to its `level`, and fails
+the connection if it overflows. A `MemoryBudget` limits the bytes that all connections of a server buffer.
+Its method `change` takes one connection's old and new total, and returns whether the new one is allowed.
 """
 
 from collections import OrderedDict, deque
@@ -340,7 +345,8 @@ class Sender:
             pending[0] = (data[size:], flags)
             self.output += (HEADER.pack(size << 8, 0, stream.id), data[:size])
             if size < SMALL_DATA_FRAME_BYTES:
-                # `charge` could raise an error, which only the parser handles. Its next call sees this cost.
+                # A peer whose small window forces such short frames causes extra work. `charge` could raise
+                # an error, which only the parser of received frames handles. Its next call sees this cost.
                 self._overhead.level += FRAME_COST
             return
         pending.popleft()

@@ -29,8 +29,10 @@ async def _record_decision(session: Session, request: ApiObject, verb: str, deci
 
     `verb` is "approve" or "deny". Raises: OrchestraError if the request has the opposite condition.
     """
+    # A kind's `message` is the protobuf class of its objects.
     if not isinstance(request, CERTIFICATE_SIGNING_REQUEST.message):
         raise UsageError(f"{object_name(request)} is not a certificate signing request")
+    # `decisions_of` returns the request's Approved and Denied conditions.
     earlier_decision = next((each.type for each in decisions_of(request)), "")
     if earlier_decision == decision:
         return request
@@ -58,7 +60,9 @@ async def _approve_or_deny(verb: str, decision: str, session: Session) -> int:
     found = await find(session)
     for request in found.objects:
         changes.report(await _record_decision(session, request, verb, decision), decision.lower())
+    # Prints the changed objects if -o asks for them.
     changes.finish()
+    # Fails if some of the named objects could not be fetched.
     found.raise_failures()
     return 0
 

@@ -1,8 +1,9 @@
 """The annotations of scale to zero, an Orchestra feature (docs/scale-to-zero.md), and helpers to read them.
 
 A workload that opts in is scaled to zero replicas when its Services have been idle for a while. It is then
-said to sleep. When a connection arrives, the node's agent holds the connection, and the workload wakes: it
-gets its replicas back. The controllers, the agents, the APIs and the command line share this module.
+said to sleep. When a connection arrives, the node's agent (Orchestra's kubelet and kube-proxy) holds it,
+which means that it keeps it waiting until a pod is ready. The workload then wakes: it gets its replicas back.
+The controllers, the agents, the APIs and the command line share this module.
 """
 
 from collections.abc import Iterable, Sequence
@@ -12,8 +13,9 @@ from typing import Any, Final
 SLEEP_AFTER: Final = "orchestra.dev/sleep-after"
 # On a sleeping workload: the number of replicas with which it wakes.
 ASLEEP: Final = "orchestra.dev/asleep"
-# When a user explicitly asks for 0 replicas, the write path sets ASLEEP to this value. The update then
-# removes the annotation, so that no connection wakes the workload. The value is never stored.
+# When a user explicitly asks for 0 replicas, the API server sets ASLEEP to this value while it handles the
+# request. A later step of the same update removes the annotation, so that no connection wakes the workload.
+# The value is never stored.
 STAYS_DOWN: Final = "0"
 # Is "true" on each EndpointSlice of a Service whose workload may sleep, whether it sleeps now or not. Agents
 # track the traffic of such a Service, and hold its connections while it has no ready endpoint.

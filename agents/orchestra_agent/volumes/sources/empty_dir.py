@@ -25,8 +25,9 @@ _KEEPS_GROUP: Final = 0o2000
 def follows_kubelet_defaults(pod: core.Pod, spawner_root: str) -> bool:
     """Returns whether a pod's volumes get exactly the kubelet's modes and sizes.
 
-    They do if the node can mount volumes (`spawner_root` is not empty) and a container of the pod names an
-    image. Unlike Kubernetes, Orchestra also runs pods without images, whose programs come from the node.
+    They do if the node can mount volumes and a container of the pod names an image. Unlike Kubernetes,
+    Orchestra also runs pods without images, whose programs come from the node. `spawner_root` is the path
+    through which the agent sees the mounts of the process that starts containers, or "" if it cannot mount.
     """
     return bool(spawner_root) and any(each.image for each in (*pod.spec.initContainers, *pod.spec.containers))
 
@@ -37,7 +38,8 @@ def fs_group(pod: core.Pod) -> int:
     A rootless agent can use only the groups that its user namespace maps.
     """
     context = pod.spec.securityContext
-    # The real root can use any group. `count` is the number of ids in the agent's user namespace.
+    # `host_uid` is the agent's uid outside any user namespace, so 0 is the real root, which can use any
+    # group. `count` is the number of ids in the agent's user namespace.
     can_give = user_ids.host_uid() == 0 or context.fsGroup < user_ids.agent_namespace.count
     return context.fsGroup if context.HasField("fsGroup") and can_give else -1
 
@@ -64,11 +66,12 @@ def memory_limit(source: core.EmptyDirVolumeSource, pod: core.Pod, node: NodeFac
 
     It is the lesser of the volume's sizeLimit and the pod's memory limit. Without a pod-level limit, the sum
     of the containers' limits counts, if each container has one. With `node` it follows the kubelet's rule,
-    which also considers init containers and the node's memory.
+    which also considers init containers and the node's allocatable memory.
     """
     limits = [parse_quantity(source.sizeLimit.string).value()] if source.sizeLimit.string else []
     amounts = [container.resources.limits for container in pod.spec.containers]
     if node is not None:
+        # `limits_of_pod` returns the limits of the pod's cgroup. Its limit on processes does not matter here.
         limits += [limits_of_pod(pod, pids=0).memory, node.memory_bytes]
     elif "memory" in pod.spec.resources.limits:
         limits.append(parse_quantity(pod.spec.resources.limits["memory"].string).value())

@@ -3,6 +3,10 @@
 For each DaemonSet it keeps a `DaemonRollout`, which caches a plan (what to create or delete) for each node.
 The informer handlers mark the nodes on which something has changed, and a reconcile recomputes only their
 plans. So its cost does not grow with the size of the cluster.
+
+The "owner" is the DaemonSet object. A rollout's `daemon` is one generation of it, and its `revision` is the
+hash of the pod template. A pod is "active" if it is neither finished nor being deleted. `node_of` returns the
+node that a pod is bound to, or that its node affinity pins it to.
 """
 
 from orchestra.aio.time_slicing import iterate_time_sliced
@@ -54,11 +58,15 @@ class DaemonSetReconciler:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._clock = context.clock
         self._recorder = context.recorder("daemonset-controller")
+        # Remembers this controller's writes, so that a reconcile can wait until the informers show them.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
+        # Has the informers of DaemonSets and pods, and queues a DaemonSet when it or one of its pods changes.
         self._dependents = Dependents(
             context, DAEMON_SET, POD, self.queue, self._writes, is_relevant_pod_change
         )
+        # Manages the ControllerRevisions.
         self._history = RevisionHistory(context, DAEMON_SET, self.queue, self._writes)
+        # Creates and deletes pods. It needs no back-off, because each rollout keeps one for each node.
         self._control = PodControl(
             context, self._dependents, self._writes, backoff=None, recorder=self._recorder
         )
@@ -120,8 +128,8 @@ class DaemonSetReconciler:
     def _count_ended_pod(self, rollout: DaemonRollout, pod: core.Pod) -> None:
         """Counts a pod that failed or ended early towards its node's back-off, which delays the replacement.
 
-        A pod does not count if it was due for deletion anyway: its template is old, or its node is not
-        eligible.
+        Early means soon after its creation, and not because its node was lost. A pod does not count if it was
+        due for deletion anyway: its template is old, or its node is not eligible.
         """
         daemon = rollout.daemon
         node = self._nodes.get("", node_of(pod))
@@ -149,12 +157,15 @@ class DaemonSetReconciler:
         if owner is None or owner.metadata.HasField("deletionTimestamp"):
             self._rollouts.pop(key, None)
             return DONE
+        # Decides which active pods without a controller the DaemonSet adopts.
         orphans = plan_ownership(owner, self._dependents.orphans_for(owner), is_active)
         if orphans.adopt:
             await self._dependents.adopt_and_release(owner, orphans)
             return ReconcileResult(requeue_after_ns=0)
+        # All ControllerRevisions, oldest first. The last one has the current template.
         history = await self._history.ensure(owner)
         rollout = self._rollout_for(owner, hash_of(history[-1]))
+        # `iterate_time_sliced` lets other tasks run during a long loop.
         async for name in iterate_time_sliced(rollout.stale_nodes(self._clock.monotonic_ns())):
             keys = self._pod_keys_by_node.get(owner.metadata.uid, {}).get(name, ())
             pods = [pod for each in keys if (pod := self._pods.get(*each)) is not None]

@@ -8,6 +8,9 @@ their content, because each version declares its own selectableFields.
 defaulted. Such objects are sent without being parsed. `form.stored` is the kind under which the objects of
 all versions are stored, and `form.serial` is a unique number for the version. A *served* object has been
 converted to `form`. The *content* of an object is all its fields other than the metadata.
+
+`Converter` converts objects between versions, if necessary through a webhook. A `KeyValue` is an entry of the
+key-value store. Its `value`, like that of a watch event, is the object's stored bytes.
 """
 
 import asyncio
@@ -52,6 +55,8 @@ class CustomReader:
         Raises: BadRequest.
         """
         metadata_selector, content_selector = selection.split(form, fields)
+        # `everything` is true for an empty selector. The Filter passes the objects that match its own
+        # selectors on to `refine`.
         refine = (
             None if content_selector.everything else partial(self._filter_by_content, form, content_selector)
         )
@@ -72,6 +77,7 @@ class CustomReader:
         Raises: InternalError.
         """
         if all(form.can_serve_unchanged(kv.value) for kv in kvs):
+            # This sequence builds each object's bytes only when they are accessed.
             return LazilyEncoded(form.stored, kvs)
         served: list[KeyValue] = []
         for batch in _batches(kvs):
@@ -102,13 +108,16 @@ def _with_value_of(kv: KeyValue, obj: "custom.CustomObject") -> KeyValue:
 
 
 def _batches(kvs: Sequence[KeyValue]) -> Iterator[Sequence[KeyValue]]:
+    """Splits the entries into batches that are small enough for one webhook call or event loop iteration."""
     return batches(kvs, lambda kv: len(kv.value))
 
 
 class ConvertingWatch(ObjectWatch[Any]):
     """A watch whose events are converted to one version. Iterating raises InternalError if that fails.
 
-    Each converted event is cached on the original event, so that other watchers of that version reuse it.
+    Each converted event is cached in the original event's `versions`, so that other watchers of that version
+    reuse it. `initial` says whether to begin with events for the existing objects. If it is None, the watch
+    does so when `revision` is 0.
     """
 
     def __init__(

@@ -221,7 +221,7 @@ def _error_rule(rule: routes.Rule, rejected: Mapping[str, str], plan: HostPlan) 
 
 
 def _outline(original: routes.Rule, compiled: _Rule) -> RuleOutline:
-    """Returns what `serving_order` needs in order to sort a rule: its source, and the literal start of its path."""
+    """Returns what `serving_order` sorts a rule by: its source, and the literal start of its path."""
     if compiled.is_widened:
         return RuleOutline(original.source, widened_prefix(original.path), is_widened=True)
     path = original.path.value

@@ -1,14 +1,17 @@
-"""Decides what the container of an image sees at /sys/fs/cgroup, and mounts it: its cgroup in each hierarchy.
+"""Decides what a container sees at /sys/fs/cgroup, and mounts it: its cgroup in each hierarchy.
 
 In cgroup v1 that is one directory for each hierarchy. In v2 it is the container's one cgroup, which a cgroup
-namespace also makes the root in /proc/self/cgroup.
+namespace also makes the root in /proc/self/cgroup. This applies to containers that run an image, and not to
+those that run on the node's own files. The code runs in the spawner, the process that starts containers for
+the agent.
 
 Every container has a cgroup in the hierarchies that enforce limits and count usage. In the others, such as
 cpuset and name=systemd, it stays in the agent's cgroup, which saves time at each start. A container gets
 "extra" cgroups in those only if it could write there, or if it must not see the node's cgroups.
 
-A container's `group` is the name of its cgroup below the node's cgroup: POD/CONTAINER. A container is
-"confined" if its namespace enforces a level of Pod Security.
+The "node's cgroup" is the parent of all pods' cgroups. A container's `group` is the name of its cgroup below
+that one: POD/CONTAINER. A container is "confined" if its Kubernetes namespace enforces a level of Pod
+Security.
 
 Source: runc's mount of the type `cgroup`; cgroup_namespaces(7).
 """
@@ -96,9 +99,10 @@ class Hierarchies(StatePart):
     def prepare(self, group: str, config: ProcessConfig, host_pids: bool, devices_group: str) -> CgroupView:
         """Creates the extra cgroups that a container needs, and returns what `mount_view` is to mount for it.
 
-        `host_pids` is the pod's hostPID. `devices_group` is the directory of the container's cgroup in the
-        devices controller, or "" if it has none. The result is a list of mounts, each (name below
-        /sys/fs/cgroup, a cgroup's directory, writable), and whether the container gets a cgroup namespace.
+        `config` has the settings of the container's process. `host_pids` is the pod's hostPID.
+        `devices_group` is the directory of the container's cgroup in the devices controller, or "" if it has
+        none. The result is a list of mounts, each (name below /sys/fs/cgroup, a cgroup's directory,
+        writable), and whether the container gets a cgroup namespace.
         """
         security = security_of(config)
         is_privileged = security["privileged"]
@@ -168,7 +172,10 @@ def _may_manage(security: SecuritySettings) -> bool:
 
 
 def may_share_groups(security: SecuritySettings) -> bool:
-    """Whether an image's container needs cgroups of its own only for limits and usage."""
+    """Whether a container may share its cgroup in the v1 devices controller with other containers.
+
+    It may if it needs cgroups of its own only for limits and usage.
+    """
     return not _may_manage(security) and not security["confined"]
 
 
