@@ -1,6 +1,7 @@
 """Checks the name constraints (RFC 5280, §4.2.1.10) and certificate policies (§6.1) of a certificate chain.
 
-The rules and the messages are those of Go's crypto/x509. `chains.py` calls this module.
+The rules and the messages are those of Go's crypto/x509, so that Orchestra accepts the same certificates of
+webhooks and aggregated API servers as Kubernetes does. `chains.py` calls this module.
 """
 
 from collections.abc import Sequence
@@ -26,6 +27,8 @@ def check_name(tag: int, name: str | IpAddress, permitted: Subtrees, excluded: S
     """Checks one subject alternative name against a CA's name constraints. Raises: Untrusted.
 
     tag: the ASN.1 tag of the name's type, such as DNS.
+    permitted, excluded: the constraints. Their `texts` has those on DNS names, e-mail addresses and URIs, by
+        tag, and their `networks` has those on IP addresses.
     """
     if isinstance(name, str):
         if (tag == DNS and not names.is_domain(name)) or (tag == EMAIL and not names.parse_mailbox(name)):
@@ -35,6 +38,7 @@ def check_name(tag: int, name: str | IpAddress, permitted: Subtrees, excluded: S
         exclusions = [it for it in excluded.texts.get(tag, ()) if _matches(tag, name, it, is_excluded=True)]
         is_permitted = not allowed or any(_matches(tag, name, it, is_excluded=False) for it in allowed)
     else:
+        # `unmapped` turns an IPv4-mapped IPv6 address into its IPv4 address.
         what = f'IP address "{names.unmapped(name)}"'
         exclusions = [str(network) for network in excluded.networks if name in network]
         is_permitted = not permitted.networks or any(name in network for network in permitted.networks)

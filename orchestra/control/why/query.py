@@ -48,7 +48,7 @@ class SchedulingResult:
     def fits(self) -> bool | None:
         """Whether each pod in question has a node or would get one. None means that this is unknown."""
         answer = self.answer
-        # The pods in question that still need a node.
+        # The pods in question that still need a node. `answer.pod` is the pod that the user has named.
         waiting = answer.subject.waiting
         if self.is_about_pod:
             waiting = [] if answer.pod.spec.nodeName else [answer.pod]
@@ -62,6 +62,7 @@ class SchedulingResult:
             # `is_stuck` is about the named pod. `outcome.stuck` is the workload's first stuck pod, or None.
             return not (answer.is_stuck if self.is_about_pod else answer.outcome.stuck)
         # The simulation is incomplete, so only the holds and the real scheduler's verdict can be trusted.
+        # `unscheduled_message` is the message of a pod's false condition PodScheduled, or "".
         return False if answer.holds or any(map(unscheduled_message, waiting)) else None
 
 
@@ -92,14 +93,18 @@ async def explain_scheduling(
     results = []
     for obj, subject in zip(objects, subjects, strict=True):
         uid = obj.metadata.uid if kind_of(obj) is POD else ""
+        # `examine` simulates scheduling the subject, and checks every node for one of its pods: the pod with
+        # this uid, or else the first stuck pod.
         answer: SchedulingExplanation = await compute(partial(examine, model, subject, uid))
         if answer.is_stuck and not model.snapshot.hidden:
-            # Of the nodes that come closest to fitting, these lack a resource.
+            # `nearest` maps the nodes that come closest to fitting to the reasons why they do not. Of those
+            # nodes, these lack a resource.
             full_nodes = [
                 node
                 for node, reasons in answer.nearest.items()
                 if any(reason.kind == "resource" for reason in reasons)
             ]
+            # The measured usage of running pods, by uid. `advise` adds it to `answer`, with helpful changes.
             usages: Usages = {}
             if full_nodes:
                 usages = await reader.usages(obj.metadata.namespace, _selector(subject), full_nodes)

@@ -13,16 +13,19 @@ def version_findings(
 ) -> Iterator[Finding]:
     """Yields a finding if the masters, the nodes and this command do not all have the same version.
 
-    `cli_version` is this command's version, and `masters` maps each master's name to its version.
+    A `Finding` is a problem and its remedy, for the report of that diagnostic command. `cli_version` is this
+    command's version, and `masters` maps each master's name to its version.
     """
     # The masters and nodes that run each version, by that version.
     by_version = defaultdict(list)
     for name, version in masters.items():
         by_version[version].append(f"master {name}")
     for node in nodes:
+        # `kubeletVersion` has the Kubernetes version, followed by Orchestra's own.
         if version := orchestra_version_of(node.status.nodeInfo.kubeletVersion):
             by_version[version].append(f"node {node.metadata.name}")
     if len(by_version) > 1:
+        # `join_first_names` shortens a long list, as in "a, b, c, d and 3 more".
         listed = "; ".join(
             f"{version} on {join_first_names(names)}" for version, names in sorted(by_version.items())
         )

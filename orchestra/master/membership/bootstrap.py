@@ -35,7 +35,10 @@ HELLO_SECONDS = 1.0
 
 
 async def prepare_bootstrap(settings: MasterSettings, keys: MasterKeys) -> Bootstrap | None:
-    """Returns the identity and the initial members for a new data directory, or None if it has them already.
+    """Returns the ids and the initial members for a new data directory, or None if it has them already.
+
+    The ids are those of the cluster and of this member. `keys` has the master's cryptographic keys, and its
+    `dial_tls` gives the TLS settings for calls to other masters.
 
     Raises: OrchestraError when the master must not start with an empty disk, or could not join.
     """
@@ -47,10 +50,12 @@ async def prepare_bootstrap(settings: MasterSettings, keys: MasterKeys) -> Boots
         return await join_cluster(settings, keys)
     if settings.initial_cluster:
         members = {name: (address,) for name, address in settings.initial_cluster.items()}
+        # As in etcd, the ids are hashes of the members and the token, so all masters compute the same ones.
         planned = bootstrap.several_members(members, settings.name, settings.initial_cluster_token)
         if len(members) > 1:
             await _confirm_is_new(settings, planned, keys)
         return planned
+    # `peer_advertise` is the address at which other masters reach this one for Raft.
     return bootstrap.single_member(
         settings.name, (settings.peer_advertise,) if settings.peer_advertise else ()
     )
@@ -60,6 +65,7 @@ def has_run(data_dir: Path) -> bool:
     """Returns whether a member has run on a data directory before. Blocks. Raises: OrchestraError."""
     disk = SystemDisk()
     try:
+        # The identity file records the ids of the member and of its cluster.
         return data_dir.is_dir() and load_identity(disk, data_dir) is not None
     except OSError as error:
         raise _unusable(data_dir, error) from error
@@ -102,6 +108,8 @@ async def _confirm_is_new(settings: MasterSettings, planned: Bootstrap, keys: Ma
                     "and start it with --join and the string of `orchestra token create --role master`"
                 )
             elif causes.UNTRUSTED in answer.message and address not in untrusted:
+                # The other master's TLS certificate is not trusted. The masters of a new cluster derive a
+                # temporary certificate authority from their shared --token.
                 untrusted.add(address)
                 log.warning(
                     "a master has another secret: give all the same --token and names", address=address
@@ -130,6 +138,7 @@ def _check_hello(
     # The `context` of a Raft configuration has the serialized list of members.
     members = pb.Membership.FromString(answer.configuration.context).members
     own = next((member for member in members if member.name == name), None)
+    # `started` means that the member has run at least once, and so may have voted.
     if own is not None and own.started and settings.peer_advertise in own.peer_addresses:
         raise OrchestraError(
             f"{settings.data_dir} is empty, but {name} has run in this cluster, and its votes were stored "

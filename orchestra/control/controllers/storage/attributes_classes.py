@@ -1,7 +1,8 @@
 """The VolumeAttributesClass protection controller, as in Kubernetes.
 
 It removes the protection finalizer of a deleted class once no PersistentVolumeClaim and no PersistentVolume
-refers to the class.
+refers to the class. The controller framework waits until the reconciler's `informers` are synced, queues
+`all_keys`, and calls `reconcile` for each queued key.
 """
 
 from orchestra.aio.workqueue import WorkQueue
@@ -24,6 +25,7 @@ class AttributesClassesReconciler:
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        # Remembers each write, so that the next reconcile can wait until the informer's cache has it.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._classes = context.informers.of(VOLUME_ATTRIBUTES_CLASS)
         # The informers of the two kinds that can refer to a class.
@@ -38,6 +40,7 @@ class AttributesClassesReconciler:
         return [each.metadata.name for each in self._classes.list()]
 
     def _class_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        # `latest` returns `new`, or `old` after a deletion.
         self.queue.add(latest(old, new).metadata.name)
 
     def _user_changed(
@@ -60,6 +63,7 @@ class AttributesClassesReconciler:
             if any(each.spec.volumeAttributesClassName == key for each in users.list()):
                 return DONE
         if ATTRIBUTES_PROTECTION in attributes_class.metadata.finalizers:
+            # `unless_gone` ignores NotFound and a failed precondition.
             await unless_gone(
                 self._writes.update(key, without_finalizer(attributes_class, ATTRIBUTES_PROTECTION))
             )

@@ -4,9 +4,10 @@ A command (an encoded write) is sent to the leader of one term, and resent only 
 sequence number. Once an entry of a later term is applied, the command has either been applied too or is
 permanently lost. Only then is it sent to the new leader. Callers notice only a delay, up to their timeout.
 
-`ReplicatedLog` adds commands to the `ProposalQueue`. The Raft loop, or "driver", calls `ProposalForwarder` to
-move them into the leader's log. A "member" is a master in the Raft group, and an "incarnation" is one run of
-a member's process. A message's `frm` ("from") is the id of the member that sent it.
+`ReplicatedLog`, through which the key-value store writes, adds commands to the `ProposalQueue`. The Raft
+loop, or "driver", calls `ProposalForwarder` to move them into the leader's log. A "member" is a master in the
+Raft group, and an "incarnation" is one run of a member's process. A message's `frm` ("from") is the id of the
+member that sent it. The error `NotProposed` tells a caller that the write will never take effect.
 """
 
 import asyncio
@@ -391,7 +392,11 @@ class ProposalForwarder:
         send: Callable[[Sequence[PeerMessage]], None],
         applied_term: Callable[[], int],
     ) -> None:
-        """Creates the forwarder. `applied_term` returns the term of the last applied entry."""
+        """Creates the forwarder. `applied_term` returns the term of the last applied entry.
+
+        `core` is the Raft algorithm. Its `node` is this member's id, and its `leader` is the leader's id, or
+        0 if none is known.
+        """
         self._core = core
         self._applied_term = applied_term
         self._proposals = proposals
@@ -451,6 +456,7 @@ class ProposalForwarder:
         except NotLeader:
             return
         except TooManyPending:
+            # Too many entries are uncommitted, or leadership is being transferred. The sender will resend.
             sequences = [propose.sequences[at] for at in new]
             self._send((ProposeRefused(core.node, propose.frm, core.term, sequences, busy=True),))
         else:

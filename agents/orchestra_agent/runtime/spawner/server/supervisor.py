@@ -1,12 +1,15 @@
 """Watches every process that the spawner has forked until it has ended: its output, its exit, its children.
 
-The spawner is the parent of all containers, and its event loop in `daemon` calls this module. A process is a
-container's main process, or a "command" that is executed in a container (a probe, a hook or `kubectl exec`).
+The spawner is the parent of all containers, and its event loop in `daemon` calls this module. It serves the
+requests of the agent (the node daemon, like the kubelet). A process is a container's main process, or a
+"command" that is executed in a container (a probe, a hook or `kubectl exec`). An `interactive` command passes
+its streams to the agent. The output of any other command is collected from its `output_fd`.
 
 A command's `parent_container` is the id of its container, and is empty for a main process. A process's
-`group` is the name of its container's cgroup, and its `tag` identifies the container's processes without
-cgroups. In a container's PID namespace, PID 1 is either the main process or a "pause process". A `Capture`
-copies one of a container's output streams to its log.
+`group` is the name of its container's cgroup. Its `tag` is a number that all processes of the container
+inherit in an unused resource limit, by which `process_tags` finds them without cgroups. In a container's PID
+namespace, PID 1 is either the main process (`is_pid_1`) or a "pause process", which is there only to be
+PID 1. A `Capture` copies one of a container's output streams to its log.
 """
 
 from __future__ import annotations
@@ -54,8 +57,8 @@ class ProcessSupervisor(StatePart):
     written.
     """
 
-    # For the handover at an upgrade of the spawner (see `state`): the attributes that are left out, and the
-    # stored names of renamed attributes.
+    # At an upgrade, the spawner hands the attributes of each `StatePart` to its new version (see `state`).
+    # These are the attributes that are left out, and the stored names of renamed attributes.
     TRANSIENT = ("_agent", "_memory", "_on_end", "_on_start", "_poller")
     STATE_FIELDS: ClassVar = {
         "processes": "_processes", "is_stopping": "_stopping", "_dropped_stop_signals": "_unstopped",
@@ -116,7 +119,10 @@ class ProcessSupervisor(StatePart):
         self.guard_containers()
 
     def guard_containers(self) -> None:
-        """Starts the guard, which kills containers if the spawner dies, if a running container needs it."""
+        """Starts the guard process if a running container's main process is PID 1.
+
+        The guard kills such containers if the spawner dies.
+        """
         if any(process.is_pid_1 and not process.ended for process in self.processes.values()):
             try:
                 self._forker.start_guard()
@@ -136,7 +142,10 @@ class ProcessSupervisor(StatePart):
         self._poller.watch(capture.fd, lambda: self._read_log(capture))
 
     def _read_status(self, process: SpawnedProcess) -> None:
-        """Replies to the agent once the program runs, or could not be run."""
+        """Replies to the agent once the program runs, or could not be run.
+
+        `status_fd` is a pipe from the process. A successful exec closes it, and a failure is written to it.
+        """
         try:
             process.failure = process.read_failure()
         except BlockingIOError:
@@ -145,6 +154,7 @@ class ProcessSupervisor(StatePart):
         os.close(process.status_fd)
         process.status_fd = -1
         if process.terminal_socket >= 0:
+            # The process has created its own terminal, and sent the descriptor through this socket.
             process.capture(*stdio.receive_terminal(process.terminal_socket))
             process.terminal_socket = -1
             self._watch(process)
@@ -186,6 +196,7 @@ class ProcessSupervisor(StatePart):
     def stop(self, process: SpawnedProcess, number: int) -> None:
         """Sends a container's main process its stop signal."""
         if process.is_pid_1:
+            # The kernel drops a signal for which PID 1 has no handler. With ptrace, the spawner sees that.
             stop_signals.start_tracing(process.pid)
         os.kill(process.pid, number)
         process.signalled = True
@@ -207,6 +218,7 @@ class ProcessSupervisor(StatePart):
             if process is None or process.killed or process.wait_status is not None:
                 del self._dropped_stop_signals[name]
             elif due <= time.monotonic() and not self._has_other_active_processes(process):
+                # The exit code then names the stop signal instead of SIGKILL.
                 process.killed_for_stop = True
                 self.kill(process)
 
@@ -280,6 +292,7 @@ class ProcessSupervisor(StatePart):
             if process.status_fd >= 0:
                 self._read_status(process)
             if process.parent_container:
+                # A command that has timed out or lost its client ends only when its whole session is gone.
                 if not process.has_children_to_end():
                     self._finish_command(process)
                 continue
@@ -401,8 +414,9 @@ class ProcessSupervisor(StatePart):
             if not (each.parent_container or each.ended or each.killed)
         )
         limited = [each for each in running if each.pod in groups or each.group in groups]
-        if cgroups.version:
+        if cgroups.version:  # It is 0 on a node without cgroups.
             return {each: cgroups.processes(each.group) for each in limited}
+        # The pids by "mark", which is as much of a tag as can be read back from a process.
         tagged: dict[int, list[int]] = {}
         for pid, mark in process_tags.tagged_processes():
             tagged.setdefault(mark, []).append(pid)

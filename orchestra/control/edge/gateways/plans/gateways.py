@@ -1,12 +1,17 @@
 """Computes the plans of GatewayClasses and Gateways: their conditions, listening ports and certificates.
 
-`planner.py` calls these functions, which do no I/O. A front is a port on which the nodes' proxies listen. For
-each of its ports, a Gateway gets a front of its own, which clients reach through the Gateway's Service. If
-the cluster has no pool of load-balancer addresses, the Gateway is also served on a node front: the same port
-number on the nodes' own addresses, which it shares with Ingresses and other Gateways. The target port of a
-Gateway's own front is the proxies' port to which the Gateway's Service forwards.
+`planner.py` calls these functions, which do no I/O. A plan is all that is computed for one object. It goes
+into the object's status and into the route table, which merges the routes of all Ingresses and Gateways for
+the HTTP proxy on each node. A `ParsedResource` is an object with its spec as parsed JSON.
 
-A fact is a tuple that one plan provides and other plans depend on (see `inputs.py`).
+A front is a port on which the nodes' proxies listen. For each of its ports, a Gateway gets a front of its
+own, which clients reach through the Gateway's Service. If the cluster has no pool of load-balancer addresses,
+the Gateway is also served on a node front: the same port number on the nodes' own addresses, which it shares
+with Ingresses and other Gateways. The target port of a Gateway's own front is the proxies' port to which the
+Gateway's Service forwards.
+
+A fact is a tuple that one plan provides and other plans depend on (see `inputs.py`). `PlanInputs` is a plan's
+view of the cluster. The keys of its `dependencies` are the facts whose change causes a new plan.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -34,7 +39,7 @@ from orchestra.pb import routes_v1_pb2 as routes
 
 # Ingresses share these ports of the nodes, so each has one protocol.
 _WEB_PORTS: Final = {80: "HTTP", 443: "HTTPS"}
-# For how many DNS names a listener's additional certificates are served.
+# For how many DNS names a listener's additional certificates (all but its first) are served.
 _ADDITIONAL_NAMES_MAX: Final = 100
 # The creation time under which a Gateway defines a node front. The route table uses the oldest definition, so
 # that of the Ingresses, which has a default certificate, always wins.
@@ -133,6 +138,7 @@ def plan_gateway(
         )
     for listener in _accepted_listeners(plan):
         fronts = _fronts_at(plan, listener.port)
+        # The names of the fronts that serve the listener's routes.
         listener.fronts = () if listener.certificate_error else tuple(front.name for front in fronts)
         if listener.certificates and not listener.hostname:
             for front in fronts:
@@ -193,7 +199,8 @@ def _assign_node_fronts(
         if _WEB_PORTS.get(port, listener.protocol) != listener.protocol:
             plan.why_not_on_node_fronts = f"Port {port} of the nodes is only for {_WEB_PORTS[port]}"
             continue
-        # A conflict is the same or a wider host name, a narrower one, or the other protocol.
+        # A conflict is the same or a wider host name, a narrower one, or the other protocol. The wider names
+        # of "a.b.c" are "*.b.c", "*.c" and "", which matches all names.
         conflicts: list[Fact] = [("node host", port, each) for each in (name, *wider_names(name))]
         conflicts.append(("node hosts below", port, name))
         conflicts.append(("node port", port, not listener.has_tls))
@@ -230,12 +237,18 @@ def table_source_names(gateway: ResourceRef) -> tuple[str, str]:
 
 
 def routes_of_gateway(plan: GatewayPlan) -> tuple[SourceRoutes, SourceRoutes]:
-    """Returns two entries for the route table: the Gateway's own fronts and hosts, and its node fronts."""
+    """Returns two entries for the route table: the Gateway's own fronts and hosts, and its node fronts.
+
+    A host is one host name at one front. The Gateway's `HostPart` for it has no routing rules, only the name
+    of a certificate. With `ends_search`, a request that matches no rule of the host does not fall through to
+    a wider host name. With `one_label`, a wildcard matches exactly one DNS label, as in a certificate.
+    """
     hosts: dict[HostKey, HostPart] = {}
     certificates = {}
     for listener in plan.listeners:
         if listener.hostname not in plan.hostnames_by_port.get(listener.port, ()):
             continue
+        # Each item has the `certificate` message for the proxies, and the DNS `names` that it is valid for.
         served = listener.certificates if listener.fronts else ()
         certificates.update({each.certificate.name: each.certificate for each in served})
         # If a less specific listener covers this one, requests must not fall through to its routes.
