@@ -10,6 +10,7 @@ import sys
 
 from orchestra.moved import Finder
 
+# This import hook resolves the old path of a module that has moved since an earlier release.
 sys.meta_path.insert(0, Finder())
 
 # grpcio reads these variables when it is imported, so they are set here. The user's own values take

@@ -2,6 +2,10 @@
 
 `security/pki/server_verification.py` calls `verify` for the servers of webhooks and aggregated APIs, so that
 Orchestra accepts the same certificates as Kubernetes.
+
+A certificate's `encoded` is its DER encoding, and `signed` is the part that its signature covers.
+`encoded_key` and `extensions.encoded_names` are the encodings of its public key and of its subject
+alternative names. The latter is None if it lacks that extension.
 """
 
 from collections.abc import Sequence
@@ -43,6 +47,7 @@ def verify(
         chains: list[Chain] = [(leaf,)]
     else:
         chains = _ChainSearch(trusted, intermediates, now).complete((leaf,))
+    # This applies RFC 5280's rules for certificate policies.
     chains = list(filter(has_valid_policies, chains))
     if not chains:
         raise Untrusted("x509: no valid chains built: all candidate chains have invalid policies")
@@ -104,6 +109,8 @@ class _ChainSearch:
             # `extensions.names` has the subject alternative names. The tag is a name's type, such as DNS.
             for tag, name in (entry for each in below for entry in each.extensions.names):
                 for subtrees in (permitted, excluded):
+                    # `texts` has the constraints on DNS names, e-mail addresses and URIs, and `networks`
+                    # those on IP addresses.
                     constraints = subtrees.texts.get(tag, ()) if isinstance(name, str) else subtrees.networks
                     self._comparisons += len(constraints) or 1
                 if self._comparisons > _COMPARISONS_MAX:
@@ -174,6 +181,7 @@ def _check_host(leaf: Certificate, host: str) -> None:
     entries = leaf.extensions.names
     address = names.parse_ip(host)
     if address is not None:
+        # `unmapped` turns an IPv4-mapped IPv6 address into the IPv4 address.
         valid = [str(names.unmapped(name)) for _, name in entries if not isinstance(name, str)]
         if str(names.unmapped(address)) in valid:
             return

@@ -111,8 +111,8 @@ def _print_sleeping_hint(session: Session, objects: Sequence[ApiObject]) -> None
     """
     from orchestra.objects.validation.workload.scale_to_zero import SCALE_TO_ZERO_KINDS
 
-    # SLEEPING_KINDS are the kinds that can be scaled to zero when idle. `waking_replicas` is the number of
-    # replicas that a sleeping workload gets when it wakes.
+    # SCALE_TO_ZERO_KINDS are the kinds that can be scaled to zero when idle. `waking_replicas` is the number
+    # of replicas that a sleeping workload gets when it wakes.
     names = [
         f"{kind_of(obj).kind.lower()}/{obj.metadata.name}"
         for obj in objects

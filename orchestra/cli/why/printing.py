@@ -1,19 +1,29 @@
 """Formats the answer of `orchestra why` about scheduling: as full text, in a short form, and as JSON data.
 
-The answer comes from a simulation of the scheduler. Its parts, as this module uses them:
+The command says on which nodes pods would be placed, or why they get none. The answer comes from a simulation
+of the scheduler. Its parts, as this module uses them:
 
 - `result.asked` is the pod or workload that the user has named, and `result.hidden` has the kinds that the
   user may not list. With hidden kinds, the simulation is incomplete and much of it is not shown.
+  `result.fits` is whether each of the pods has a node or would get one, or None if that is unknown.
 - `answer.subject` has that object's pods: `placed` on nodes, `waiting`, or `outdated` (of an older template).
   A "draft" is a pod that does not exist yet and was built from the template.
 - `answer.outcome` has the simulated placements, each with its preemption victims.
 - `answer.pod` is the one pod that is explained in detail. It "is stuck" if it gets no node. `shape` has its
-  resource requests, and `holds` are the reasons that keep it off all nodes.
-- `answer.nodes` has each node's reasons for rejecting that pod, or its scores. The "nearest" node comes
-  closest to fitting. `others` are further nodes that get no pod of a DaemonSet.
-- `answer.uses` has the measured usage of the scarce resources, and `advice` the changes that would help.
+  resource requests, and `holds` are the reasons that keep it off all nodes. `preemption` is a sentence on
+  whether preemption would help it.
+- `answer.nodes` has each node's reasons for rejecting that pod, or its scores by plugin. The "nearest" node
+  comes closest to fitting. `others` are further nodes that get no pod of a DaemonSet. Nodes with the same
+  sorts of reasons, or the same scores, have the same `similarity_key`.
+- A reason has a category (`kind`), the resource, taint or label that it is about (`key`), and the `pods` that
+  cause it. For a resource, it has the amount that the pod requests (`asked`) and the amount that is `free`.
+- `answer.uses` has the measured usage of each scarce resource: the highest `amount` among a number of `pods`.
+  It `is_peak` if it is the maximum since they started, and not just the current usage.
+- `answer.advice` has the alternative sets of changes that would help. The `outcome.placed` of each is the
+  number of the object's pods that have a node after those changes.
 
-A parameter `namespace` is the user's default namespace, which suggested commands need not name.
+A parameter `namespace` is the user's default namespace, which suggested commands need not name. `target_of`
+returns an object's name as commands take it, such as `deployment/web`. `align` pads tab-separated columns.
 """
 
 import shlex

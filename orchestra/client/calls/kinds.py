@@ -1,6 +1,8 @@
 """The methods of `Client` for API discovery, and the helpers that its calls need for custom resources.
 
-A master is an API server. A definition is a CustomResourceDefinition (CRD).
+A master is an API server. A definition is a CustomResourceDefinition (CRD). An `Endpoint` is the gRPC channel
+to one master, and `endpoint.objects` is its stub of the service for API objects. `write` tells the connection
+that a call changes something, so that it is not retried if it may have been executed.
 """
 
 import asyncio
@@ -74,7 +76,7 @@ class KindCalls:
     def _remember_if_definition(self, written: ObjectOrAnyT, dry_run: bool) -> ObjectOrAnyT:
         """Remembers the written object if it is a CRD, for `_await_definition`. Returns that object."""
         if type(written).__name__ == CUSTOM_RESOURCE_DEFINITION.kind and not dry_run:
-            # `isinstance` would load the class at every write.
+            # Message classes are imported lazily. `isinstance` would import this one for any written object.
             spec = cast("apiextensions.CustomResourceDefinition", written).spec
             for version in spec.versions:
                 if version.served:

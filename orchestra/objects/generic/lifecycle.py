@@ -217,7 +217,7 @@ def _content_replaced(kind: Kind, new: Any, old: Any, now_ns: int) -> Any:
     strategy.prepare_update(updated, old, now_ns)
     if kind in SCALE_TO_ZERO_KINDS and (ASLEEP in old.metadata.annotations or ASLEEP in metadata.annotations):
         # The annotation ASLEEP marks a workload that was scaled to zero because it was idle. This update may
-        # wake it. SLEEPING_KINDS are the kinds that support this.
+        # wake it. SCALE_TO_ZERO_KINDS are the kinds that support this.
         from orchestra.objects.workloads.scale_to_zero_updates import update_sleep_state
 
         update_sleep_state(updated, old)

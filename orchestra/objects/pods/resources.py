@@ -1,4 +1,4 @@
-"""Computes a pod's total requests and limits, for the scheduler, for controllers and for agents.
+"""Computes a pod's total requests and limits, for the scheduler, the controllers and the pod's node.
 
 An *amount* is a quantity as an integer: millicores for cpu, and whole units (such as bytes) for the rest.
 
@@ -17,7 +17,7 @@ RequestsOrLimits = Literal["requests", "limits"]
 
 @lru_cache(maxsize=1024)
 def amount_of(resource: str, quantity: str) -> int:
-    """Converts a quantity of a resource to an amount."""
+    """Converts a quantity of a resource to an amount. A fraction is rounded away from zero."""
     parsed = parse_quantity(quantity)
     return milli(parsed) if resource == "cpu" else as_int(parsed)
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from orchestra.pb import core
 
 # The prefix of the deprecated annotation for an AppArmor profile. A container's name follows it.
-APP_ARMOR = "container.apparmor.security.beta.kubernetes.io/"
+APP_ARMOR_ANNOTATION_PREFIX = "container.apparmor.security.beta.kubernetes.io/"
 _ANNOTATED_TYPES = {"runtime/default": "RuntimeDefault", "unconfined": "Unconfined"}
 _BANDWIDTH_ANNOTATIONS = ("kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth")
 _NO_SELINUX = "it is ignored: nodes give containers no SELinux label"
@@ -27,7 +27,7 @@ def apparmor_of(pod: core.Pod, container: core.Container) -> core.AppArmorProfil
     """
     if container.securityContext.HasField("appArmorProfile"):
         return container.securityContext.appArmorProfile
-    annotated = pod.metadata.annotations.get(APP_ARMOR + container.name, "")
+    annotated = pod.metadata.annotations.get(APP_ARMOR_ANNOTATION_PREFIX + container.name, "")
     if annotated.startswith("localhost/"):
         return core.AppArmorProfile(type="Localhost", localhostProfile=annotated.removeprefix("localhost/"))
     if annotated in _ANNOTATED_TYPES:

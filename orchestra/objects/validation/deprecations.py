@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 
 from orchestra.base.errors import Violation
 from orchestra.objects import names
-from orchestra.objects.pods.restrictions import APP_ARMOR
+from orchestra.objects.pods.restrictions import APP_ARMOR_ANNOTATION_PREFIX
 from orchestra.objects.validation.pod.known_annotations import CONTAINER_SECCOMP_PREFIX, POD_SECCOMP
 from orchestra.pb import core, meta
 
@@ -40,7 +40,7 @@ _DEPRECATED_ANNOTATIONS = {
     POD_SECCOMP: ("non-functional in v1.27+", "seccompProfile"),
     CONTAINER_SECCOMP_PREFIX: ("non-functional in v1.27+", "seccompProfile"),
     # This is the prefix `container.apparmor.security.beta.kubernetes.io/`.
-    APP_ARMOR: ("deprecated since v1.30", "appArmorProfile"),
+    APP_ARMOR_ANNOTATION_PREFIX: ("deprecated since v1.30", "appArmorProfile"),
 }
 # The warning for each volume type that Kubernetes has removed.
 _REMOVED_VOLUMES = {

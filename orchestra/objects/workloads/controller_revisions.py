@@ -24,6 +24,7 @@ def revision_data(template: core.PodTemplateSpec) -> meta.RawExtension:
 
     It has the very bytes that Go would write, because kubectl finds a workload's revision by comparing them.
     """
+    # `served_json` gives exactly the fields that Kubernetes' API server would write.
     patch = {"spec": {"template": {"$patch": "replace", **served_json(template)}}}
     text = json.dumps(patch, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
     return meta.RawExtension(raw=text.translate(_ESCAPED_BY_GO).encode())
@@ -45,6 +46,7 @@ def template_in(revision: apps.ControllerRevision) -> core.PodTemplateSpec | Non
     if not isinstance(template, dict):
         return None
     template.pop("$patch", None)
+    # Without `strict`, unknown fields are ignored. `problems` lists the values that could not be decoded.
     decoded = decode(core.PodTemplateSpec, template, strict=False)
     return None if decoded.problems else decoded.message
 

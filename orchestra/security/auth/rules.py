@@ -1,7 +1,8 @@
 """Matches requests against RBAC rules, and computes the keys by which bindings are indexed.
 
-`security/access/authz/authorizer.py` uses it to authorize requests, and the admission plugin `NoEscalation`
-to compare roles. A right is one verb on one resource or path, expressed as `Attributes`.
+`security/access/authz/authorizer.py` uses it to authorize requests. The admission plugin `NoEscalation` uses
+it to keep users from granting rights that they do not have. `Attributes` describes a request, as in
+Kubernetes' authorizer. It also expresses a "right", which is one verb on one resource or path.
 Source: Kubernetes, "Using RBAC Authorization".
 """
 

@@ -67,7 +67,7 @@ class PullPlan(NamedTuple):
 
     @property
     def key(self) -> str:
-        """The name of the image's folders in the node's image store, below records/ and flat/."""
+        """The name of the folders that belong to this image, and to no layer, in the node's image store."""
         return hex_of(digest_of(self.id.encode()))
 
     @property
@@ -78,7 +78,11 @@ class PullPlan(NamedTuple):
 
 
 def _layers_of(manifest: Manifest) -> list[Descriptor]:
-    """Returns the manifest's layers. Like containerd, it skips entries whose media type is not a layer's."""
+    """Returns the manifest's layers. Like containerd, it skips entries whose media type is not a layer's.
+
+    LAYER_FAMILIES are the prefixes of such media types. `media_types.is_layer` also requires a supported
+    archive format.
+    """
     return [each for each in manifest.layers if each.media_type.startswith(media_types.LAYER_FAMILIES)]
 
 
@@ -115,6 +119,7 @@ def check_manifest(manifest: Manifest) -> None:
 def make_pull_plan(image_id: str, manifest: Manifest, config: bytes, platform: Platform) -> PullPlan:
     """Checks an image's config against its manifest, and returns the plan for it. Raises: FormatError."""
     valid_utf8 = config.decode(errors="replace").encode()
+    # The config has the same size limit as a manifest.
     document = _normalize_keys(load_object(valid_utf8, "the image's config", MANIFEST_BYTES_MAX))
     # Only the operating system is checked: many images name a wrong architecture, and a node may emulate
     # others.

@@ -1,15 +1,19 @@
 """Holds the first packets of connections to Services that are scaled to zero, until there is an endpoint.
 
-This is scaling to zero on a node with a pod network. While a Service *sleeps*, the node's nftables rules send
-such a packet to a netfilter queue instead of an endpoint, and the holder asks the leading master to *wake*
-the Service. Once the rules have an endpoint that listens, the packet traverses them again and is forwarded as
-usual. So no connection passes through the agent. If the agent dies, a held packet is lost and the client
-retransmits it.
+A Service *sleeps* when its workload has been scaled to zero because it was idle: it had no connections for
+some time. This module is for nodes on which pods have their own IP addresses (a "pod network").
+
+While a Service sleeps, the node's nftables rules send the first packet of each connection to a netfilter
+queue, and the holder asks the control plane to *wake* the Service, that is, to scale it up. Once the rules
+have an endpoint that listens, the packet traverses them again and is forwarded as usual. So no connection
+passes through the agent. If the agent dies, a held packet is lost and the client retransmits it.
 
 `loader.py` creates the holder, and `KernelServices`, which writes the rules, calls `attach`, `release` and
-`detach`. A `Ruleset` is the agent's model of those rules. A *frontend* is an IP address, protocol and port
-that clients connect to, and its *target* has the endpoints. The *layout* is the node's network configuration
-for which the rules are written.
+`detach`. It `is_current` while the kernel has those rules, unchanged by other programs. A `Ruleset` is the
+agent's model of the rules. A *frontend* is an IP address, protocol and port that clients connect to. Its
+*owner* is the namespace and name of its Service. Its *target* has the endpoints, and a `rank` that says what
+sort of address it is, such as a cluster IP. The *layout* is the node's network configuration for which the
+rules are written. It includes the pod CIDR of each IP family, and the name of the nftables table.
 """
 
 import asyncio
@@ -41,7 +45,8 @@ _CONNECT_S: Final = 0.05
 class PacketHolder:
     """Holds packets in the kernel, and reports the idle time of traffic through the nftables rules.
 
-    `record` records an Event about the node.
+    `waker` sends the requests to wake Services, and answers the control plane's queries for idle times.
+    `catalog` has the cluster's Services and EndpointSlices. `record` records an Event about the node.
     """
 
     def __init__(
@@ -66,6 +71,7 @@ class PacketHolder:
         self._probes: dict[NatFrontend, asyncio.Task[None]] = {}
         # Whether the kernel has refused to create the queue. The node then wakes every Service that sleeps.
         self._is_unsupported = False
+        # The waker reports the shortest idle time that any of its sources measures.
         waker.add_source(self.idle_ms)
 
     async def attach(self, rules: Ruleset) -> None:
@@ -181,9 +187,9 @@ class PacketHolder:
             self._schedule()
 
     async def idle_ms(self, services: Sequence[str]) -> Mapping[str, int]:
-        """Returns the idle time in the kernel of each Service, named NAMESPACE/NAME. Raises: OSError."""
-        # The master may have just withdrawn the endpoints, and now checks that no connection began before
-        # that. So wait until the kernel has the current rules.
+        """Returns for how many ms each Service (NAMESPACE/NAME) has had no connection. Raises: OSError."""
+        # Before it scales a workload to zero, the master marks the endpoints as not ready, and then asks
+        # again whether a connection began before that. So wait until the kernel has the current rules.
         await self._kernel.wait_for_syncs()
         # A node without a pod network has no such rules.
         if not self._kernel.has_layout:
@@ -224,6 +230,7 @@ def _release_verdict(packet: Packet, rules: Ruleset) -> PacketVerdict:
     outside = rules.target(packet.frontend._replace(from_outside=True))
     inside = rules.target(packet.frontend)
     family = rules.layout.family(packet.source.version)
+    # `is_forwarded` means that the packet came in on a network device, and not from a program on the node.
     is_outside = packet.is_forwarded and family is not None and packet.source not in family.cluster_cidr
     has_moved = outside is not None and outside.rank is Rank.LOAD_BALANCER and not outside.endpoints
     # PASS lets the packet continue without DNAT, and REPEAT sends it through the rules again.

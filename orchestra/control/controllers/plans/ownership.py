@@ -89,8 +89,8 @@ def plan_ownership(
         if controller is not None and controller.uid != owner.metadata.uid:
             continue
         if controller is None and MIRROR in metadata.annotations:
-            # A node can create mirror pods with any labels. If they counted as replicas, the workload would
-            # delete real pods as surplus.
+            # MIRROR marks the mirror pod of a static pod. A node can create those with any labels. If they
+            # counted as replicas, the workload would delete real pods as surplus.
             continue
         matches = selector.matches(metadata.labels)
         if controller is not None:

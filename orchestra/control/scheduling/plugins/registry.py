@@ -22,25 +22,29 @@ from orchestra.control.scheduling.plugins.resources import FreeShare, NodeResour
 from orchestra.control.scheduling.plugins.spreading import OwnerSpread, PodTopologySpread, ZoneSpread
 from orchestra.control.scheduling.plugins.taints import TaintToleration
 
+# These filters look only at the Node object, and not at the pods on it.
 NODE_FILTERS: tuple[NodeFilter, ...] = (
     NodeUnschedulable(),
     TaintToleration(),
     NodeReady(),
     NodeAffinity(),
-    # The pod requires a feature of the container runtime.
+    # Rejects a node whose container runtime lacks a feature that the pod's security context requires.
     NodeIsolation(),
-    # The pod must not share its node's network.
+    # Rejects a node that runs pods only in its own network, if the pod needs a separate one.
     NodePodNetwork(),
-    # A NetworkPolicy selects the pod, so the node must be able to enforce policies.
+    # Rejects a node that cannot enforce NetworkPolicies, if one selects the pod.
     NodePolicies(),
 )
+# These reject a node whose pods leave no room for the new one.
 CAPACITY_FILTERS: tuple[CapacityFilter, ...] = (NodePorts(), NodeResourcesFit())
+# These reject a node because of the pods in its topology domain.
 INTER_POD_FILTERS: tuple[InterPodFilter, ...] = (PodTopologySpread(), InterPodAffinity())
 
 # (plugin, weight). A plugin that kube-scheduler also has keeps its weight. The search for the best node is
 # quickest if the plugins are sorted by descending weight.
 SCORES: tuple[tuple[ScorePlugin, int], ...] = (
-    # This weight exceeds the sum of all others, so a node with a recent failure is the last resort.
+    # Prefers nodes on which no pod of the same owner has failed lately. Its weight exceeds the sum of all
+    # others, so a node with such a failure is the last resort.
     (RecentFailures(), 16),
     (TaintToleration(), 3),
     (NodeAffinity(), 2),
@@ -50,8 +54,8 @@ SCORES: tuple[tuple[ScorePlugin, int], ...] = (
     (OwnerSpread(), 2),
     (ZoneSpread(), 1),
     (ImageLocality(), 1),
-    # Prefers the node of which the pod would take the smallest share.
+    # The sum of these two is Kubernetes' LeastAllocated. The first prefers the node of whose cpu and memory
+    # the pod would take the smallest share, and the second the node with the largest free share.
     (ShareTaken(), 1),
-    # Prefers the node with the largest free share of cpu and memory.
     (FreeShare(), 1),
 )

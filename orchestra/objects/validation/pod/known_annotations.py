@@ -8,7 +8,7 @@ import re
 from collections.abc import Mapping
 
 from orchestra.objects import names
-from orchestra.objects.pods.restrictions import APP_ARMOR
+from orchestra.objects.pods.restrictions import APP_ARMOR_ANNOTATION_PREFIX
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
@@ -45,7 +45,7 @@ def validate_pod_annotations(
             profile = (spec.securityContext if key == POD_SECCOMP else context).seccompProfile
             if errors.check(item_path, value, _seccomp_problem):
                 _validate_matches_field(errors, item_path, value, profile)
-        elif key.startswith(APP_ARMOR):
+        elif key.startswith(APP_ARMOR_ANNOTATION_PREFIX):
             if name not in containers:
                 errors.invalid(item_path, name, "container not found")
             if value in ("", "runtime/default", "unconfined") or value.startswith(_LOCALHOST):
@@ -73,5 +73,5 @@ def _validate_matches_field(
 def validate_annotations_update(errors: FieldErrors, new: Mapping[str, str], old: Mapping[str, str]) -> None:
     """Checks that an update keeps the mirror and AppArmor annotations, which the node has already applied."""
     for key in sorted({*new, *old}):
-        if (key == MIRROR or key.startswith(APP_ARMOR)) and new.get(key) != old.get(key):
+        if (key == MIRROR or key.startswith(APP_ARMOR_ANNOTATION_PREFIX)) and new.get(key) != old.get(key):
             errors.forbidden(f"metadata.annotations[{key}]", "may not be added, changed or removed")

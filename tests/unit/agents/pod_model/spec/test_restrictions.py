@@ -6,7 +6,7 @@ import pytest
 
 from orchestra.objects.codec import from_manifest
 from orchestra.objects.generic.validation import warnings_of
-from orchestra.objects.pods.restrictions import APP_ARMOR
+from orchestra.objects.pods.restrictions import APP_ARMOR_ANNOTATION_PREFIX
 from orchestra.pb import core
 from orchestra_agent.pod_model.lifecycle.plans import container_of
 from orchestra_agent.pod_model.spec.admission import unsupported_pod_failure
@@ -181,8 +181,8 @@ def test_a_pod_for_windows_is_refused() -> None:
         (pod({"appArmorProfile": DEFAULT}), DEFAULT_APPARMOR_PROFILE, DEFAULT_APPARMOR_PROFILE),
         (pod(securityContext={"appArmorProfile": MINE}), "mine", "mine"),
         (pod({"appArmorProfile": UNCONFINED}, securityContext={"appArmorProfile": MINE}), "", ""),
-        (pod(annotations={APP_ARMOR + "c": "localhost/old"}, securityContext={"appArmorProfile": MINE}), "old", "old"),
-        (pod(annotations={APP_ARMOR + "c": "unconfined"}), "", ""),
+        (pod(annotations={APP_ARMOR_ANNOTATION_PREFIX + "c": "localhost/old"}, securityContext={"appArmorProfile": MINE}), "old", "old"),
+        (pod(annotations={APP_ARMOR_ANNOTATION_PREFIX + "c": "unconfined"}), "", ""),
         (pod({"privileged": True}), "", ""),
         (pod({"privileged": True, "appArmorProfile": MINE}), "mine", "mine"),
     ],
