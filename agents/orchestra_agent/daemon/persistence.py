@@ -1,7 +1,7 @@
 """Restores the node's pods, ConfigMaps and volumes from its disk at start, and stores their later changes.
 
-With this copy (`local_store.py`), a node that boots without a master still runs its pods and serves its
-Services. `agent.py` calls `Persistence.start` once.
+With this copy (`local_store.py`), a node that boots without reaching a master (a server of the control plane)
+still runs its pods and serves its Services. `agent.py` calls `Persistence.start` once.
 """
 
 import asyncio
@@ -27,6 +27,13 @@ _SERVICES_INTERVAL_S: Final = 30.0
 class Persistence:
     """Connects the local store to the components whose state it holds.
 
+    Each of the store's `save_*` methods takes a component's `dump` function, and calls it when it writes.
+
+    updates: starts and stops pods.
+    configs: the ConfigMaps and Secrets that the node's pods use.
+    volumes: the node's PersistentVolumes and their claims.
+    catalog: the Services and their endpoints.
+    session: the connection to a master. Its event `synced` is set once a master has sent the node's objects.
     master_wait_seconds: how long to wait for a master before stored pods start without one.
     """
 
@@ -39,14 +46,14 @@ class Persistence:
     master_wait_seconds: float
 
     def start(self, stored: StoredState, supervisor: Supervisor) -> None:
-        """Restores `stored`, then starts the tasks that store changes."""
+        """Restores `stored`, then starts the tasks that store changes. `supervisor` runs these tasks."""
         # The second argument explains why the stored pods' containers no longer run: the machine has
         # rebooted, or their parent process (the spawner) has died.
         self.updates.restore(stored.pods, REBOOTED if stored.rebooted else SPAWNER_LOST)
         if stored.configs:
             self.configs.load(stored.configs)
         self.configs.subscribe(lambda _: self.store.save_configs(self.configs.dump))
-        # The volumes are stored as the message in which a master sends its updates.
+        # The volumes are stored as a serialized `Orders`, the message in which a master sends its updates.
         self.volumes.handle(wire.Orders.FromString(stored.volumes))
         self.volumes.subscribe(lambda: self.store.save_volumes(self.volumes.dump))
         supervisor.start("store", self.store.run)

@@ -1,8 +1,11 @@
 """Builds one pod's status, and decides when to report it to the master (the control plane).
 
-Each pod's worker (`worker.py`) has one `StatusReporter`. Changes are reported at once, except that the
-Pending status of a starting pod is held back briefly. Most pods are running by then, which saves the master a
-write.
+Each pod's worker (the task that runs the pod, in `worker.py`) has one `StatusReporter`. Changes are reported
+at once, except that the Pending status of a starting pod is held back briefly. Most pods are running by then,
+which saves the master a write.
+
+The `WorkerContext` is shared by the workers of all pods. Its `reporter` passes reports on to the master, and
+its `delayed_reports` has the uids of the pods whose status is being held back.
 """
 
 import asyncio
@@ -41,6 +44,7 @@ class StatusReporter:
 
     def build(self, *, finished: bool = False) -> wire.PodReport:
         """Builds a report with the current status. `finished` means that a deleted pod is completely gone."""
+        # The status also has the node's IP address, and the ports on which each container really listens.
         facts = StatusFacts(self._context.node.address, self._network.ports)
         meta = self.pod.metadata
         self._status = status_of(self._state, self.pod, facts, self._status, self._context.clock.wall_ns())
@@ -55,7 +59,7 @@ class StatusReporter:
         )
 
     def send(self) -> None:
-        """Reports the status at once, or after a short delay if the pod is still starting."""
+        """Reports the status at once, or after a delay if the pod is in its first start and has no error."""
         if not is_preparing(self._state):
             self._send_now()
         elif self._timer is None:

@@ -1,7 +1,8 @@
-"""Static pods, which an agent runs from files on its node, and the mirror pods that show them in the API.
+"""Static pods, which a node runs from files on its disk, and the mirror pods that show them in the API.
 
 The file is the source of truth: deleting a mirror pod does not stop the static pod, and the mirror is created
-again. The agent also runs the node's ingress proxy as static pods, which have no file.
+again. A node's agent (Orchestra's kubelet) also runs the built-in proxy for Ingresses and Gateways as static
+pods, which have no file.
 Source: Kubernetes, "Create static Pods"; pkg/kubelet/types.
 """
 
@@ -17,8 +18,8 @@ FROM_FILE: Final = "file"
 MIRROR: Final = "kubernetes.io/config.mirror"
 # The UID prefix of the ingress proxy's pods. No pod from the API or from a file has such a UID.
 PROXY_UID: Final = "proxy"
-# The name prefixes of those pods. The relay runs only on a rootless node with a pod network, where it passes
-# connections from the host's network to the proxy.
+# The name prefixes of those pods. The relay runs only on a node whose agent is not root and whose pods have
+# their own network. There it passes connections from the host's network to the proxy.
 PROXY = "orchestra-proxy"
 RELAY = "orchestra-relay"
 _NAME_MAX: Final = 253

@@ -2,6 +2,9 @@
 
 A Service is one stable address for a changing set of pods. The base class in `strategy.py` documents each
 attribute and hook of a strategy.
+
+NODE_PORT_TYPES are NodePort and LoadBalancer. A Service `is_external` if it has one of these types, or is a
+ClusterIP Service with externalIPs. It `has_health_check` if it needs a healthCheckNodePort.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -91,6 +94,7 @@ class ServiceStrategy(Strategy[core.Service]):
 
     allows_create_on_update = True
     name_syntax = "dns_1035_label"
+    # The objects have no metadata.generation.
     has_generation = False
     columns = ("NAME", "TYPE", "CLUSTER-IP", "EXTERNAL-IP", "PORT(S)", "AGE")
     wide_columns = ("SELECTOR",)
@@ -117,6 +121,7 @@ class ServiceStrategy(Strategy[core.Service]):
             spec.allocateLoadBalancerNodePorts = True
 
     def prepare_create(self, obj: core.Service, now_ns: int) -> None:
+        # This writes the cluster IPs in their canonical form, and clears an ExternalName's IP families.
         normalize_addresses(obj.spec)
 
     def prepare_update(self, new: core.Service, old: core.Service, now_ns: int) -> None:
@@ -172,6 +177,7 @@ class ServiceStrategy(Strategy[core.Service]):
         return str(selector_from_map(obj.spec.selector))
 
     def status_warnings(self, obj: core.Service) -> Iterator[Violation]:
+        """Warns of load balancer IPs that are valid, but not in their canonical form."""
         for index, ingress in enumerate(obj.status.loadBalancer.ingress):
             yield from ip_warnings(ingress.ip, f"status.loadBalancer.ingress[{index}]")
 
@@ -187,6 +193,7 @@ class ServiceStrategy(Strategy[core.Service]):
         ]
 
     def related_queries(self, obj: core.Service) -> RelatedQuery:
+        """Returns the query for the EndpointSlices that `describe` receives as `related`."""
         labels = f"kubernetes.io/service-name={obj.metadata.name}"
         return RelatedQuery(ENDPOINT_SLICE, obj.metadata.namespace, labels=labels)
 

@@ -1,16 +1,19 @@
 """The agent's session with the leading master: one bidirectional gRPC stream, reopened whenever it ends.
 
-`daemon/parts.py` creates the session. Each stream starts with the agent's Register message, which the master
-answers with Welcome or Refused (see `agent_v1.proto`). The master then sends a snapshot of the objects that
-the node needs. A stream is "synced" once that snapshot is complete.
+The masters are the control plane's servers. One of them, the leader, runs the controllers, and the others are
+followers. `daemon/parts.py` creates the session. Each stream starts with the agent's Register message, which
+the master answers with Welcome or Refused (see `agent_v1.proto`). The master then sends a snapshot of the
+objects that the node needs. A stream is "synced" once that snapshot is complete.
 
-Without a master the pods keep running, and the next Register carries the status of every pod. In a large
-cluster any master accepts the agent's connection and relays the session to the leader, so the next stream
-reuses the same connection.
+Without a master the pods keep running, and the next Register carries the status of every pod. A follower may
+"relay" the session to the leader, for an agent that cannot reach the leader itself. In a large cluster
+followers do so for any agent, to spare the leader the connections, and the next stream reuses the same
+connection. The masters announce a large cluster by sending its keep-alive settings, the "pace".
 
-`MasterChooser` decides which master to try next, and how many milliseconds to wait first. `MasterDialer`
-opens the connections. It may find a "replacement" connection for the next stream while the current stream is
-open. The old connection is then "retired": it stays open until the leader has accepted the new session.
+`MasterChooser` decides which master to try next. Its `on_*` methods tell it what has happened, and those for
+failures, refusals and redirects return how many milliseconds to wait first. `MasterDialer` opens the
+connections. It may find a "replacement" connection for the next stream while the current stream is open. The
+old connection is then "retired": it stays open until the leader has accepted the new session.
 """
 
 import asyncio
@@ -54,8 +57,13 @@ class MasterSession:
     """Keeps one stream open to the leading master. The caller runs `run` as a task.
 
     masters: the configured addresses. stored_masters: more addresses, which an earlier agent has stored.
+    handler: builds the messages that describe the node, and handles those that the master sends.
     on_unauthorized: is called when a master rejects the node's credentials.
-    dial, wait_until_silent, has_streams: are passed to `MasterDialer`.
+    dial: connects to a master's address.
+    wait_until_silent: returns once a master has stopped answering pings.
+    has_streams: returns whether the connection also carries logs or exec, which a switch of masters would
+    end.
+    registration: records what the masters last answered to the agent's registration and heartbeats.
     wall_ns: the clock of the agent's timestamps. Each message carries its time, so that the master can
     translate timestamps to its own clock.
     """
@@ -81,7 +89,9 @@ class MasterSession:
         # The stored addresses are added in the same way as those that a master announces in its Welcome.
         self._masters.on_welcome(stored_masters)
         self._dialer = MasterDialer(self._masters, dial, wait_until_silent, has_streams, self._warn_unreached)
+        # Flags that ask the stream's sending task to act. The event `wake` makes that task look at them.
         self._requests = StreamRequests()
+        # The status reports and Events that have not been sent yet.
         self.outbox = AgentOutbox(self._requests.wake)
         self.registration = registration or Registration()
         self._context = SessionContext(
@@ -130,7 +140,11 @@ class MasterSession:
         self._requests.wake.set()
 
     def request_lease(self) -> None:
-        """Requests the node's lease (see `registration.py`) with a heartbeat now, and keeps renewing it."""
+        """Requests the node's lease with a heartbeat now, and keeps renewing it.
+
+        This is no Lease object, but the leader's promise not to replace the node's pods for a time. Pods that
+        must never run twice run only while the node holds it (see `registration.py`).
+        """
         self.registration.lease_wanted = True
         self._requests.request_heartbeat()
 
@@ -179,6 +193,7 @@ class MasterSession:
             # The generated stub does not describe the calls of our own RPC layer.
             open_session: Any = connection.stub.Session
             call = open_session(metadata=self._metadata())
+            # The connection cancels these calls when it is closed or reused.
             connection.calls.append(call)
             stream = SessionStream(self._context, connection, call)
             wait_ms = await self._register(stream, connection)
@@ -193,7 +208,7 @@ class MasterSession:
         finally:
             self._connected = False
             self.stub = None
-            # Each session starts without pods whose usage is reported for autoscalers.
+            # The master has named pods whose usage it needs for autoscalers. That list ends with the stream.
             if stream is not None and stream.was_asked_for_loads:
                 self._handler.follow_loads(())
             await connection.close()
@@ -248,6 +263,7 @@ class MasterSession:
         self.registration.on_welcome(master, int(welcome.lease_ms), supports_attend=welcome.attends)
         self._masters.on_welcome(welcome.masters)
         self._dialer.close_retired()
+        # `relayed_to` is the leader's address if this master relays because the agent cannot reach it.
         self._masters.on_session_started(master, welcome.relayed_to)
         if welcome.relayed_to:
             log.warning("this node does not reach the leader", leader=welcome.relayed_to, relay=master)
@@ -271,6 +287,8 @@ class MasterSession:
         """Returns the gRPC metadata of the Session call, which may ask a follower to relay the call."""
         if self._masters.is_large_cluster:
             return ((RELAY_VIA_FOLLOWER, "true"),)
+        # LOST_MASTER names the master that the agent has just lost, so that it is not simply redirected back
+        # there. WANTS_RELAY asks for a relay to that master, if it is still the leader.
         relay = ((WANTS_RELAY, "true"),) if self._masters.wants_relay else ()
         return ((LOST_MASTER, self._masters.lost_master), *relay) if self._masters.lost_master else None
 

@@ -49,6 +49,7 @@ class UdpServer:
         """Answers queries for at most one time slice. Call it when the socket is readable."""
         receive = self._udp.recvfrom
         send = self._udp.sendto
+        # Both the keys (queries) and the values (replies) of `by_query` lack the message id.
         cached_reply = self._replies.by_query.get
         now = time.monotonic
         end = now() + _TIME_SLICE_S

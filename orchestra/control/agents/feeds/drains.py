@@ -1,13 +1,17 @@
 """Decides when an agent may stop a terminating pod: once no node routes new connections to it. No I/O.
 
+Each node's agent (Orchestra's kubelet) runs the node's pods, and also routes its connections to Services. On
+connecting, it gets a *snapshot* of all EndpointSlices, and afterwards their changes.
 `drain_notifier.DrainNotifier` sends the decisions to the agents. Terms:
 
 - The *version* counts the changes of EndpointSlices. Each agent acknowledges the version that it has applied.
 - A pod is *listed* while an EndpointSlice has it as a ready endpoint, or while it is a stand-in.
 - A *stand-in* is a terminating pod of a Service without ready endpoints, whose replacement is on its way. It
   still gets the Service's connections, so it is not stopped until the Service has a ready endpoint again.
+- A pod's *drain* is the wait between its deletion and its stop. It has nothing to do with `kubectl drain`.
 - A pod is *drained* when it is no longer listed, and every connected agent has applied the version that
-  unlisted it. It is also drained after WAIT_NS_MAX, plus a delay in a large cluster.
+  unlisted it. It is also drained at its deadline, after WAIT_NS_MAX. The deadline is later in a large
+  cluster, where a rate limit delays the changes on their way to the agents.
 """
 
 import heapq
@@ -37,14 +41,14 @@ class _Drain:
 
 
 def ready_uids(endpoints: discovery.EndpointSlice | None) -> set[str]:
-    """Returns the uids of the pods that an EndpointSlice lists as ready. An unset condition means ready."""
+    """Returns the uids of the pods that an EndpointSlice has as ready. An unset condition means ready."""
     if endpoints is None:
         return set()
     return {endpoint.targetRef.uid for endpoint in endpoints.endpoints[:] if is_ready(endpoint)} - {""}
 
 
 def terminating_uids(endpoints: discovery.EndpointSlice | None) -> set[str]:
-    """Returns the uids of the pods that an EndpointSlice lists as terminating."""
+    """Returns the uids of the pods that an EndpointSlice has as terminating."""
     if endpoints is None:
         return set()
     return {endpoint.targetRef.uid for endpoint in endpoints.endpoints[:] if endpoint.conditions.terminating}
@@ -181,10 +185,11 @@ class Drains:
 
         Args:
             until_deadline: always wait until the deadline. This is for a pod that was terminating before this
-                master led, because agents that have not connected yet may route to it.
-            awaits_slice: also wait for an EndpointSlice that lists the pod as terminating, because a slice
-                that lists it as ready may still arrive.
-            delay_ns: how much longer than WAIT_NS_MAX the drain may take in a cluster of this size.
+                control plane server became the leader, because agents that have not connected to it yet may
+                route to the pod.
+            awaits_slice: also wait for an EndpointSlice that has the pod as terminating, because a slice
+                that has it as ready may still arrive.
+            delay_ns: is added to WAIT_NS_MAX. It is the longest delay that the rate limit can cause.
         """
         if uid in self._drains:
             return []

@@ -41,7 +41,10 @@ from orchestra.store.objects.allocators.node_ports import NodePortAllocator
 def built_in_plugins(
     lookups: LookupCache, ports: NodePortAllocator, addresses: ClusterIpAllocator, suffix: Callable[[], str]
 ) -> tuple[Plugin[Any], ...]:
-    """Returns the plugins that every store runs. A master's own plugins run after them, and quotas last.
+    """Returns the plugins that every ObjectStore runs for its writes.
+
+    The master (the control plane's server) adds further plugins, such as those that check the caller's
+    rights. They run after these, and ResourceQuotas are checked last.
 
     lookups: the cache from which plugins read other objects.
     suffix: returns the random suffix of a generated name.
@@ -49,13 +52,16 @@ def built_in_plugins(
     return (
         NamespaceLifecycle(lookups),
         LimitRanger(lookups),
+        # Kubernetes' DefaultTolerationSeconds.
         DefaultTolerations(),
         PodServiceAccount(lookups, suffix),
         PodSecurity(lookups),
         PodPriority(lookups),
+        # Refuses a second default PriorityClass, and the deletion of a system PriorityClass.
         PriorityClassRules(lookups),
         PodRuntimeClass(lookups),
         DefaultStorageClass(lookups),
+        # Allows a claim to be expanded only if its StorageClass permits that.
         ClaimResize(lookups),
         DefaultIngressClass(lookups),
         # Warns if an Ingress names a class that does not exist.
@@ -64,6 +70,7 @@ def built_in_plugins(
         CompiledExpressions(),
         # Refuses ServiceCIDRs with conflicting address ranges.
         ServiceRanges(lookups),
+        # Allocates and releases a Service's node ports and cluster IPs.
         ServiceAllocation(ports, addresses),
     )
 
@@ -71,6 +78,6 @@ def built_in_plugins(
 def controller_plugins() -> tuple[Plugin[Any], ...]:
     """Returns the plugins that add a taint or a finalizer which a controller later removes.
 
-    Only a store whose cluster runs the controllers may use them.
+    They must not be used where no controllers run, because nothing would then remove what they add.
     """
     return NewNodeTaint(), StorageProtection()

@@ -220,8 +220,8 @@ def _merge_manifest(
         if view is not None:
             # For a custom kind, this rejects nulls that the schema does not allow.
             view.check_applied(new, config, scope.subresource)
-        # Orchestra can scale workloads of the SCALE_TO_ZERO_KINDS to zero while they are idle. Such a workload
-        # has the annotation ASLEEP, with the replicas that it gets back at the next request to it.
+        # Orchestra can scale workloads of the SCALE_TO_ZERO_KINDS to zero while they are idle. Such a
+        # workload has the annotation ASLEEP, with the replicas that it gets back at the next request to it.
         # `waking_replicas` returns that number, or 0 for any other workload.
         if kind_of(new) in SCALE_TO_ZERO_KINDS and waking_replicas(new) and sets_zero_replicas(config):
             # The manifest now asks for zero replicas explicitly, so no request may start the workload again.
