@@ -2,6 +2,6 @@
 
 This package parses command lines and prints results. Requests and waits go through `orchestra.client`, and
 `orchestra.hosts` starts clusters. Start reading at `main.py`, which maps each verb (the first argument, such
-as `get`) to its module. That module is imported only when the verb is used, to start fast and to keep the
-memory of an agent process small.
+as `get`) to its module. That module is imported only when the verb is used. This makes commands start fast,
+and saves memory in each node's daemon, which is started through this command as `orchestra agent`.
 """

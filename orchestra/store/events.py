@@ -160,7 +160,8 @@ class EventRecorder:
         # By the name of a field of RecorderStatus.
         self._counts: Counter[str] = Counter()
         # Returns the name of a group of objects that share their rate limits, or "" if the object has its
-        # own. The control plane groups a workload that scales to zero with its ever-changing pods.
+        # own. The pods of a workload that scales to zero when idle form a group, because each of its many
+        # new pods would otherwise get a full burst.
         self.rate_limit_group: Callable[[ApiObject], str] = lambda obj: ""
 
     def status(self) -> RecorderStatus:
@@ -319,6 +320,7 @@ class EventRecorder:
             await self._wake.wait()
             self._wake.clear()
             while self._queue:
+                # This lets other tasks run if background work has used up this event loop iteration's time.
                 await yield_if_due()
                 await self._write_batch()
             self._idle.set()

@@ -1,4 +1,8 @@
-"""The flags of `orchestra push` and `orchestra up` for building a container image from a local folder."""
+"""The flags for building a container image from a local folder, whose program may be a script or a binary.
+
+`orchestra push` (which uploads the image to a cluster) and `orchestra up` (which starts a local cluster) have
+them. A flag of the type "array" may be repeated, and one of the type "list" is also split at commas.
+"""
 
 from pathlib import Path
 

@@ -4,6 +4,9 @@
 connections to the proxy on a rootless node. The agent runs each pod in a worker with a state machine, as it
 does any other pod. The readiness and liveness probes of these pods are done here, through HAProxy's admin
 socket.
+
+A container's `run` is a number that grows with each restart. An endpoint is the address of a backend to which
+HAProxy sends requests. A `ProxyEnvironment` has the facts about the node that the manifests depend on.
 """
 
 import asyncio
@@ -37,15 +40,25 @@ _FIRST_PAUSE_S = 0.002
 class HAProxyConfigurator(Protocol):
     """Configures the HAProxy in a pod. `HAProxyController` in `haproxy/proxy.py` explains the methods."""
 
-    def command(self) -> list[str]: ...
+    def command(self) -> list[str]:
+        """Returns HAProxy's command line."""
+        ...
 
-    async def apply(self, desired: DesiredConfig) -> dict[str, str]: ...
+    async def apply(self, desired: DesiredConfig) -> dict[str, str]:
+        """Writes a configuration, and updates a running HAProxy. Returns the value for `ProxyPod.refused`."""
+        ...
 
-    async def serves(self) -> bool: ...
+    async def serves(self) -> bool:
+        """Returns whether HAProxy runs with the written configuration."""
+        ...
 
-    async def is_using(self, endpoints: frozenset[Address]) -> bool: ...
+    async def is_using(self, endpoints: frozenset[Address]) -> bool:
+        """Returns whether HAProxy has an open request to one of these endpoints."""
+        ...
 
-    async def counters(self) -> RequestCounters | None: ...
+    async def counters(self) -> RequestCounters | None:
+        """Returns the counts of requests, by which idle workloads are scaled to zero."""
+        ...
 
 
 class ProxyPod:
@@ -53,6 +66,9 @@ class ProxyPod:
 
     HAProxy's configuration contains TLS keys, so it is kept in an in-memory volume. In the pod, that volume
     is mounted at `folder`. On the node, `folder` is a symbolic link to the volume.
+
+    `registry` has the workers of this node's pods, and its `tell_by_uid` passes an input to a pod's state
+    machine. `start` has the agent run a new pod.
     """
 
     def __init__(
@@ -89,12 +105,14 @@ class ProxyPod:
 
     def is_own(self, pod: core.Pod) -> bool:
         """Returns whether a manifest belongs to this pod."""
+        # `is_ingress_proxy` is true for both the proxy's pod and the relay's.
         return is_ingress_proxy(pod) and pod.metadata.name.startswith(self.name)
 
     @property
     def is_outdated(self) -> bool:
         """Whether a new pod would get a different manifest. That alone is no reason to replace the pod."""
         worker = self.worker
+        # A manifest's uid is a digest of its content, and a started pod's uid is that with a random suffix.
         return bool(worker and self._manifest and not worker.uid.startswith(self._manifest[2].metadata.uid))
 
     @property
@@ -116,6 +134,7 @@ class ProxyPod:
         if state.app_containers[0].start_blocked:
             why = why or state.app_containers[0].message
         logs = f"see `orchestra logs -n kube-system {worker.pod.metadata.name}`"
+        # `title` is the pod's name as messages show it.
         return f"HAProxy does not run in the pod {worker.title}: {why or logs}"
 
     def desired_manifest(self, program: HAProxyProgram, environment: manifest.ProxyEnvironment) -> core.Pod:
@@ -164,7 +183,8 @@ class ProxyPod:
         state = worker.state
         if not state.deleted or (at_once and state.grace_ns and state.stage is Stage.STOPPING):
             grace_ns = 0 if at_once else state.plan.grace_ns
-            # The usual drain before a stop needs a confirmation by the control plane, which will not come.
+            # Normally a pod stops only after a master has confirmed that no node routes to it any more.
+            # `skip_drain` skips that wait, because no confirmation will come for this pod.
             await self._registry.tell_by_uid(worker.uid, events.PodDeleted(grace_ns, skip_drain=True))
 
     async def prepare(self, program: HAProxyProgram, desired: DesiredConfig) -> None:
@@ -172,8 +192,8 @@ class ProxyPod:
         if (worker := self.worker) is None:
             return
         self._attach_volume(worker, program)
-        # HAProxy reads its files through their group, and can write only to the folders of its sockets. With
-        # -1, chown keeps the agent's own user.
+        # HAProxy's uid is also its gid. It reads its files as a member of their group, and can write only to
+        # the folders of its sockets. With -1, chown keeps the agent's own user and group.
         user = worker.pod.spec.containers[0].securityContext.runAsUser or -1
         os.chown(self.folder, -1, user)
         self.folder.chmod(0o2750 if user > 0 else 0o700)

@@ -1,12 +1,14 @@
 """CEL's operators (arithmetic, comparison, indexing, `in`), `size`, and the functions of optional values.
 
 Operators have cel-go's internal names, in which `_` marks an operand: `_+_`, `-_`, `_[_]`. Names with `@`
-cannot be written in an expression: the parser generates them. A and B are type variables. `overloads.py`
-explains the declarations.
+cannot be written in an expression: the parser generates them. `function` declares `name(a, b)` or an
+operator, and `method` declares `a.name(b)`. Both take the name, the argument types, the result type, the
+implementation, and optionally a function that computes the cost. A and B are type variables.
 
 `run` is the state of one evaluation. "Cost" is Kubernetes' measure of an expression's expense, and "work" is
-Orchestra's additional measure of its time and memory. NONE is the empty optional, and ABSENT is the result of
-looking up a missing key.
+Orchestra's additional measure of its time and memory. `run.charge_string` charges the work of creating a
+string. NONE is the empty optional, ABSENT is the result of looking up a missing key, and `kind_of` returns
+the name of a value's CEL type.
 """
 
 import math
@@ -108,7 +110,10 @@ def _binary_function(
 
 
 def _mixed_number_comparison(operation: Callable[[Any, Any], Any]) -> Function:
-    """Wraps a comparison as a CEL function for two numbers of different types."""
+    """Wraps a comparison as a CEL function for two numbers of different types.
+
+    As in cel-go, an integer is first converted to a double if the other number is one.
+    """
     return lambda _, left, right: operation(float_if_mixed(left, right), float_if_mixed(right, left))
 
 

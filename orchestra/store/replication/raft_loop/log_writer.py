@@ -3,6 +3,8 @@
 The Raft loop (`driver.py`) calls `LogWriter.write` with each `Ready`, the batch of work from the Raft
 algorithm (the "core"). The write goes to the "journal", which is Raft's log on disk, on an I/O thread. The
 measurements feed the metrics, the member's health conditions, and the decision to transfer the leadership.
+
+A "member" is a master in the Raft group, and a "proposal" is a client's write that it has yet to apply.
 """
 
 import asyncio
@@ -100,7 +102,7 @@ class DiskLatency:
 class LogWriter:
     """Persists the entries and the hard state (term, vote and commit index) of each Ready.
 
-    When the disk is full, the only member of a cluster discards the entries, fails their writes, and keeps
+    When the disk is full, the only member of a cluster discards the entries, fails their proposals, and keeps
     running. Any other member retries until there is space, and meanwhile keeps new entries in memory only.
     """
 
@@ -115,8 +117,8 @@ class LogWriter:
     ) -> None:
         """Creates the writer.
 
-        `proposals` has this member's writes that are not applied yet. `retry_full_ms` is the interval between
-        attempts on a full disk. `on_blocked_change` is called whenever `is_blocked` changes.
+        `retry_full_ms` is the interval between attempts on a full disk. `on_blocked_change` is called
+        whenever `is_blocked` changes.
         """
         self._core = core
         self._journal = journal
@@ -170,9 +172,11 @@ class LogWriter:
                     core.role is RaftRole.LEADER and not core.has_quorum_without_self
                 )
                 self.disk_full_message = f"{error}: {_WRITES_REFUSED if is_needed else _NOT_IN_MAJORITY}"
+                # This removes the entries from the core's log, which only a cluster's only member can do.
                 if self._core.discard_unpersisted():
                     self._fail_discarded(ready.entries)
                     return False
+                # With a message, unsent and new proposals fail. With None, they are accepted.
                 self._proposals.set_disk_full(self.disk_full_message if is_needed else None)
                 self._set_blocked(error)
                 try:
