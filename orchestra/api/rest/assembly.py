@@ -25,11 +25,13 @@ def rest_api(
 ) -> RestApi:
     """Returns the REST API with all its routes.
 
-    server: the master's gRPC API, whose connections to node agents and to the leader are shared.
+    server: the master's gRPC API. The REST API shares its connections to node agents and to the leader (the
+    master that runs the controllers).
     gate: authenticates and authorizes requests. If it is None, every request is allowed.
     contact_problem: returns why this master has lost contact with the other masters, or "" if it has not.
     The default, `str`, always returns "".
     """
+    # Both APIs share the record of open watches. `outbound` makes the requests to aggregated API servers.
     routes = Routes(objects, server.objects.open_watches, Aggregator(objects, server.outbound))
     api = RestApi(routes, gate, contact_problem)
 
@@ -42,13 +44,17 @@ def rest_api(
 
     add_discovery(routes)
     add_openapi(routes)
+    # `Probes` runs this master's health checks.
     add_health(
         routes, Probes(routes, objects, contact_problem, lambda: api.is_stopping), contact_problem, metrics
     )
     if gate is not None:
         add_reviews(routes, gate)
+        # The subresource `serviceaccounts/token`, and the paths of the tokens' issuer.
         add_tokens(routes, objects, gate)
+    # The subresources of pods that need a stream to a node, such as `log` and `exec`.
     add_pod_streams(routes, objects, server.pod_streams)
+    # The routes that serve the agents' measurements, such as those of metrics.k8s.io.
     add_monitoring(routes, objects, server.usage, server.pod_streams)
     # The views that the leader computes for the dashboard.
     add_insight(routes, server.insight)

@@ -41,6 +41,7 @@ def add_reviews(routes: Routes, gate: Gate) -> None:
                 f"{module.__name__.rpartition('.')[2]}.k8s.io/v1",
                 f"{kind.lower()}s",
                 kind,
+                # Returns the protobuf class of the kind.
                 partial(getattr, module, kind),
                 namespaced=kind.startswith("Local"),
                 handlers={"create": handler},
@@ -50,9 +51,10 @@ def add_reviews(routes: Routes, gate: Gate) -> None:
 
 
 def _self_review_rights(call: RestCall, attributes: Attributes) -> Sequence[Attributes]:
-    """Returns the permissions that a Self* review needs: none for an authenticated user, as over gRPC.
+    """Returns the permissions that a Self* review needs: none for an authenticated user.
 
-    This also keeps these frequent requests from being recorded as changes in the audit log.
+    Orchestra's gRPC API has the same rule. It also keeps these frequent requests from being recorded as
+    changes in the audit log. CALLER holds the authenticated caller of the current request.
     """
     return () if AUTHENTICATED in CALLER.get().user.groups else (attributes,)
 
@@ -62,6 +64,7 @@ async def _read_review(call: RestCall) -> Any:
     # Only validates the parameter: a review changes nothing anyway.
     is_dry_run(call.query.all("dryRun"), "CreateOptions")
     review = await call.read_object()
+    # Sets the review's namespace from the URL path, and rejects a body that contradicts the path.
     call.apply_url_to(review)
     review.ClearField("status")
     return review
@@ -96,6 +99,7 @@ class _Reviews:
         """Answers a SelfSubjectReview with the caller's identity."""
         review: authentication.SelfSubjectReview = await _read_review(call)
         review.metadata.Clear()
+        # The credential cache serves only as a clock here.
         review.metadata.creationTimestamp.seconds = self._gate.credential_cache.now_seconds()
         _fill_user_info(review.status.userInfo, CALLER.get().user)
         return call.object_response(review, 201)
@@ -105,9 +109,11 @@ class _Reviews:
         review = await _read_review(call)
         kind = call.route.kind
         if violations := list(_access_review_violations(review, kind)):
+            # `call.target` is what the URL path names.
             raise invalid(f"{kind}.{call.target.group}", "", violations)
         spec = review.spec
         status = review.status
+        # `reviewed_user` gives the user only the groups that the review names.
         user = CALLER.get().user if kind.startswith("Self") else reviewed_user(spec.user, spec.groups)
         attributes = _attributes(spec)
         try:
@@ -127,7 +133,8 @@ class _Reviews:
         if not review.spec.namespace:
             raise BadRequest("no namespace on request")
         status = review.status
-        # A node's permissions follow from the pods that run on it, so RBAC rules cannot list them.
+        # `user.node` is set if the caller is a node. A node's permissions follow from the pods that run on
+        # it, so RBAC rules cannot list them.
         status.incomplete = bool(CALLER.get().user.node)
         for rule in await caller_rules(self._gate, review.spec.namespace):
             if rule.resources:

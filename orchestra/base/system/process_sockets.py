@@ -1,8 +1,8 @@
 """Finds the TCP connections of this process, whichever library holds them. Linux only.
 
 `orchestra.aio.rpc.grpcio` uses it to close unresponsive connections, whose sockets the grpcio library does
-not expose. An API server that gives up the cluster's virtual IP uses it to close the connections to that
-address.
+not expose. API servers may share a virtual IP address, which one of them holds at a time. A server that gives
+that address up uses this module to close the connections to it.
 """
 
 import os

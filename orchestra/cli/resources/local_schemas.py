@@ -1,7 +1,9 @@
 """Validates custom objects against their schemas in the command line itself, for dry runs.
 
 `manifest_errors.validate_locally` calls it. Validation rules in CEL are skipped: only the server evaluates
-them. A DefinedKind is a kind whose CustomResourceDefinition is among the manifests.
+them. A DefinedKind is a kind whose CustomResourceDefinition is among the manifests, and its `props` is the
+schema from there. A kind's `served` has its names and subresources, as API discovery would list them. A
+ParsedObject is a custom object together with its kind.
 """
 
 import json
@@ -34,7 +36,8 @@ async def schema_for(session: Session, kind: CustomKind) -> CustomSchema:
             data = json.loads((await session.client.kind(kind.served.resource, with_schema=True)).schema)
         _drop_rules(data)
         props = apiextensions.JSONSchemaProps()
-        # Ignore problems: a schema from a newer server may have keywords that this version does not know.
+        # Converts the JSON into `props`. Problems are ignored, because a schema from a newer server may have
+        # keywords that this version does not know.
         SchemaReader(report=lambda *_: None, strict=False).fill(props, data, path=None)
         kind.schema = CustomSchema(props)
     schema: CustomSchema = kind.schema
@@ -54,7 +57,9 @@ def _drop_rules(schema: Any) -> None:
 
 def violations_in(schema: CustomSchema, obj: ParsedObject) -> list[Violation]:
     """Validates a new object as the server would. If it has unknown fields, only those are returned."""
+    # The steps below change the JSON in place, so they get a deep copy.
     data = clone(manifest_of(obj))
+    # Pruning removes unknown fields, which it reports with the reason UNKNOWN, and some malformed ones.
     problems = schema.prune(data)
     if unknown := [each.violation() for each in problems if each.reason == UNKNOWN]:
         return unknown

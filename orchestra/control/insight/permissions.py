@@ -1,6 +1,8 @@
 """Checks the RBAC permissions of the current caller of the Insight service (the dashboard, `orchestra why`).
 
-The service reads the leader's informers directly, so it must itself leave out what the caller may not list.
+The service runs on the master that runs the controllers, and reads their informers directly. So it must
+itself leave out what the caller may not list. A permission is given as the `Attributes` of a request: its
+verb, API group, resource and namespace.
 """
 
 from typing import Final
@@ -26,6 +28,7 @@ class CallerPermissions:
 
     def __init__(self, *, is_stream: bool = False) -> None:
         self._is_stream = is_stream
+        # The context variable holds the authenticated caller of the current request.
         self._caller = CALLER.get()
         self._answers: dict[Attributes, bool] = {}
 
@@ -34,6 +37,7 @@ class CallerPermissions:
         if (answer := self._answers.get(attributes)) is None:
             answer = self._answers[attributes] = await self._caller.may(attributes)
             if answer and self._is_stream:
+                # Unlike `may`, this audits the permission, and ends the stream if the caller later loses it.
                 await self._caller.require(attributes)
         return answer
 

@@ -71,7 +71,9 @@ class NodeShape:
         }
 
     def template(self, name: str, example: core.Node | None) -> core.Node:
-        """Builds the Node that a new machine of this shape is expected to register, for simulations.
+        """Builds the Node that a new machine of this shape is expected to register.
+
+        The autoscaler simulates scheduling on it, to see whether pending pods would fit.
 
         `example` is a working node of the shape. Its labels and status take precedence over the declaration,
         so that a wrong declaration does not cause one useless node after another to be requested.
@@ -82,6 +84,8 @@ class NodeShape:
             node.metadata.labels.update(self.labels)
             for resource, quantity in self.resources.items():
                 node.status.allocatable[resource].string = quantity
+            # Orchestra's own conditions say that the node gives pods their own addresses, and that it can
+            # enforce NetworkPolicies.
             for condition in ("Ready", POD_NETWORK, POLICIES_ENFORCED):
                 node.status.conditions.add(type=condition, status="True")
         else:
@@ -188,7 +192,8 @@ def _checked_resources(values: dict[str, str]) -> dict[str, str]:
 
 def _checked_labels(values: dict[str, str]) -> dict[str, str]:
     for key, value in values.items():
-        # Only some restricted labels are rejected here. Earlier releases accepted the others in this file, so
+        # `self_assigned_node_label` rejects only some restricted labels, such as those under
+        # node-restriction.kubernetes.io. Earlier releases accepted the others in this file, so
         # `NodeShape.apply_to` skips those instead.
         if (
             problem := names.qualified_name(key)

@@ -1,4 +1,6 @@
-"""Words the results of `orchestra why` as sentences, for the CLI and for the masters' diagnosis.
+"""Words the results of `orchestra why` as sentences, for the CLI and for the masters' API.
+
+That command explains why pods get no node, and suggests changes that would help.
 
 An `answer` explains the scheduling of its `subject`, a pod or a workload, by the example of one pod. Its
 `nodes` are sorted so that, if the pod fits nowhere, the first is the *nearest*: the node that comes closest
@@ -18,8 +20,9 @@ def describe_nearest_node(answer: SchedulingExplanation) -> str:
     if not answer.nodes or not answer.nodes[0].reasons:
         return ""
     node = answer.nodes[0]
-    # For each resource that the pod requests (`asked` is the amount) and the node lacks: what the workload's
-    # running pods really use.
+    # For each resource that the pod requests and the node lacks, tell what the workload's running pods really
+    # use. A reason's `key` is then the resource's name, and `asked` is the requested amount. `answer.uses`
+    # has the measured usage by resource.
     usages = [answer.uses[each.key].text for each in node.reasons if each.asked and each.key in answer.uses]
     return ", and ".join([nearest_text(node.name, node.reasons), *usages])
 

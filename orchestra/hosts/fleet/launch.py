@@ -8,6 +8,11 @@ string" holds the masters' addresses and a token, with which a new master or age
 `fleet.remotes` has all hosts of the command, and `fleet.working` those that have not failed in it. A host's
 "findings" are the problems that its checks have found. A "restricted" label is one that an agent may not give
 its own node.
+
+For each `remote`, `host` is its entry in the inventory, `facts` describes the machine, and `installed` is
+what Orchestra has set up there so far. It `has_moved` if its master advertises an address that the machine no
+longer has. `fleet.run_on` does some work on one host and returns whether it succeeded; a failure is shown,
+and excludes the host from the rest of the command. `fleet.cluster.run` runs `orchestra` on a master's host.
 """
 
 import json
@@ -43,6 +48,7 @@ class Launch:
 
     fleet: FleetOperation
     bundles: BundleBuilder
+    # Changes hosts one at a time, and checks each host's health before it goes on to the next.
     changes: RollingChanges
     # The backup from which a new cluster is restored, if there is one.
     restore: FleetRestore | None = None
@@ -169,6 +175,7 @@ class Launch:
         await fleet.run_on_each(
             [each for each in fleet.working if AGENT in _missing_roles(each)], partial(self._join, AGENT)
         )
+        # Agents restart first, then masters, and last the master that leads the others.
         for remote in await fleet.in_restart_order(
             each for each in fleet.working if _outdated_settings(each)
         ):
@@ -200,9 +207,10 @@ class Launch:
             await cluster.run("patch", "node", remote.name, "--type=merge", f"--patch={json.dumps(patch)}")
 
     async def _prepare(self, remote: RemoteHost) -> None:
-        """Installs a release on a new host, supplies HAProxy, and starts a master that is stopped."""
+        """Installs a release on a new host, supplies HAProxy for Ingresses, and starts a stopped master."""
         if not remote.installed.release or not any(map(remote.installed.has_joined, ROLES)):
             release = await copy_release(self.bundles, remote)
+            # Makes it the release that the host runs.
             await releases.switch(remote.shell, release)
             remote.installed = replace(remote.installed, release=release)
             remote.show_step("waits for its turn")
@@ -295,6 +303,7 @@ async def _report_findings(remote: RemoteHost, findings: Sequence[Finding]) -> N
             faults.append(text)
         else:
             remote.show_note(f"warning: {text}")
+    # Some differences from the inventory, such as another name, cannot be applied to an installed host.
     if why := plans.why_unchangeable(remote.host, remote.installed):
         faults.append(f"{why}: take it out with `orchestra fleet remove`, and add it again")
     if faults:

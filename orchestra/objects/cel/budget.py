@@ -4,7 +4,8 @@ There are two measures. "Cost" is counted exactly as Kubernetes counts it. Some 
 cost although they take time or memory, such as comparing two large objects. Those are also counted as "work",
 which is Orchestra's own measure and has its own limit.
 
-Callers pass a CostBudget to `Program.evaluate`, which creates an EvalRun for the one evaluation.
+Callers pass a CostBudget to `Program.evaluate`, which creates an EvalRun for the one evaluation. That method
+raises OutOfBudget (from `errors.py`) if the evaluation has used up the CostBudget.
 """
 
 from typing import TYPE_CHECKING, Any, Final
@@ -12,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 if TYPE_CHECKING:
     from orchestra.objects.cel.patterns import Pattern
 
-# Kubernetes' limits for one expression, and for all expressions of one object or one policy.
+# Kubernetes' limits for one expression, and for all expressions of one object or one admission policy.
 CALL_COST_MAX: Final = 1_000_000
 REQUEST_COST_MAX: Final = 10_000_000
 # This much cost takes about ten milliseconds. Code on the event loop evaluates with this budget first, and

@@ -71,6 +71,7 @@ class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
             str(obj.status.replicas),
             str(obj.status.readyReplicas),
             age(obj.metadata, now_ns),
+            # The cells of the columns CONTAINERS and IMAGES.
             *container_cells(obj.spec.template.spec.containers),
             self._selector_text(obj),
         ]
@@ -80,6 +81,7 @@ class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
         return selector_text(cast("meta.LabelSelector", obj.spec.selector))
 
     def related_queries(self, obj: ReplicasT) -> RelatedQuery:
+        # The query lists the pods that `describe` receives as `related`.
         return RelatedQuery(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
 
     def describe(self, out: Description, obj: ReplicasT, related: Sequence[core.Pod]) -> None:

@@ -67,7 +67,8 @@ class RaftCore:
                 f"the log has an entry of term {log.last_term}, the hard state is of {hard_state.term}"
             )
         if settings.lease_reads and hard_state.term:
-            # Before its restart, this member may have confirmed a leader's lease that has not ended yet.
+            # With lease reads, a leader serves reads alone for a while after a majority has confirmed it.
+            # Before its restart, this member may have confirmed such a lease that has not ended yet.
             self._state.no_vote_until_tick = settings.election_ticks
         # The results of `ready` and of `interim_ready`, each until `advance` is called for it.
         self._current_ready: Ready | None = None
@@ -96,9 +97,11 @@ class RaftCore:
         """Handles a term above this member's own (paper §5.1). Returns False to ignore the message."""
         state = self._state
         if isinstance(message, VoteRequest):
+            # A request that is part of a leadership transfer is handled even while the leader is alive.
             if not message.transfer and election.has_live_leader(state):
                 return False
             if not message.pre:
+                # The election timeout keeps running: only a leader's message or a granted vote restarts it.
                 become_follower(state, message.term, NO_NODE, keep_timer=True)
         elif isinstance(message, VoteResponse) and message.pre and message.granted:
             # A granted pre-vote carries the term that this member proposed. That term has not begun yet.
@@ -117,6 +120,7 @@ class RaftCore:
         elif isinstance(message, VoteRequest):
             election.answer_vote(state, message, granted=False)
         elif isinstance(message, ReadRequest):
+            # The index 0 tells the follower to ask again.
             state.outbox.append(ReadResponse(state.node, message.frm, state.term, message.id, 0))
 
     def _dispatch(self, message: Message) -> None:
@@ -193,6 +197,7 @@ class RaftCore:
         is_active = {node: progress.recent_active for node, progress in state.followers.items()}
         is_active[state.node] = True
         for progress in state.followers.values():
+            # A follower still counts as active for `is_healthy` if it was so in the previous period.
             progress.previously_active = progress.recent_active
             progress.recent_active = False
         return vote_result(state.log.configuration, is_active) is True
@@ -217,6 +222,7 @@ class RaftCore:
         first = state.log.last_index + 1
         term = state.term
         kind = EntryKind.NORMAL
+        # A normal entry is one that does not change the membership.
         state.log.extend_normal(
             [Entry(term, index, kind, data) for index, data in enumerate(commands, first)]
         )
@@ -294,9 +300,9 @@ class RaftCore:
         self._state.stalled = stalled
 
     def set_cold(self, cold: bool) -> None:
-        """Sets whether this master's caches are still cold, so that other members should be elected first.
+        """Sets whether this member's process has yet to fill its caches, so that others should lead first.
 
-        This affects only the timing of elections and the choice of a successor, not safety.
+        This affects only the timing of elections and the choice of the next leader, not safety.
         """
         self._state.cold = cold
 
@@ -410,7 +416,10 @@ class RaftCore:
 
     @property
     def has_quorum_without_self(self) -> bool:
-        """Whether this member is the leader, and its healthy followers form a majority without it."""
+        """Whether this member is the leader, and its healthy followers form a majority without it.
+
+        A follower is healthy if it has been active lately, and its disk accepts writes.
+        """
         is_healthy = {node: progress.is_healthy for node, progress in self._state.followers.items()}
         return vote_result(self._state.log.configuration, is_healthy) is True
 

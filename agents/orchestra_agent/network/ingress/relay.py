@@ -1,9 +1,13 @@
 """Configures the relay: a second HAProxy that forwards connections to the ingress proxy on a rootless node.
 
+The ingress proxy is the HAProxy that serves Ingresses and Gateways on this node, and a "front" is one of the
+ports that it serves. A `DesiredConfig` has everything that it should serve, including a listener (the
+addresses to bind) for each front.
+
 If the agent is not root, its pod network is a separate network namespace, and no process of its user can
 create sockets both there and on the machine. So the proxy runs in the pod network, and the relay listens on
-the machine's ports. They are connected by one Unix socket for each front (a listening port of the routes), on
-which the PROXY protocol carries the client's address. `manager.py` runs both.
+the machine's ports. They are connected by one Unix socket for each front, on which the PROXY protocol carries
+the client's address. `manager.py` runs both.
 """
 
 import hashlib
@@ -28,7 +32,10 @@ from orchestra_agent.network.ingress.manifest import RELAY_SOCKETS_PATH
 
 
 class RelayController:
-    """Configures the relay, with the same methods as `HAProxyController`. It uses only the listeners."""
+    """Configures the relay, with the same methods as `HAProxyController`. It uses only the listeners.
+
+    `folder` is for the relay's files, `program` is the command that runs HAProxy, and `version` is HAProxy's.
+    """
 
     def __init__(self, folder: Path, program: Sequence[str], version: Version) -> None:
         self._current = folder / "current"
@@ -43,7 +50,7 @@ class RelayController:
     async def apply(self, desired: DesiredConfig) -> dict[str, str]:
         """Writes the files, and reloads a running HAProxy if they have changed. Raises: ProxyError, OSError.
 
-        The result, the rejected rules, is always empty.
+        The result is always empty. For the proxy, it has the routing rules that were rejected.
         """
         text = "".join(_configuration(desired))
         # The stamp identifies the configuration. It is stored in a map, where a running HAProxy can be asked
@@ -83,10 +90,12 @@ def config_behind_relay(desired: DesiredConfig) -> DesiredConfig:
 
 def _socket(front: str) -> Address:
     """Returns the address of a front's Unix socket, which has the port 0."""
+    # `front_id` derives a short identifier from the front's name.
     return f"unix@{RELAY_SOCKETS_PATH}/{front_id(front)}", 0
 
 
 def _configuration(desired: DesiredConfig) -> Iterator[str]:
+    # `section` indents the lines of one section of HAProxy's configuration.
     admin = f"stats socket {ADMIN_SOCKET} mode 600 level admin expose-fd listeners"
     yield "global\n" + section([admin, "noreuseport", "maxconn 8000", "no strict-limits"])
     # The timeouts are long, because the proxy closes idle connections. The retries cover a restart of the

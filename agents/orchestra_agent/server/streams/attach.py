@@ -3,6 +3,9 @@
 `dispatcher.py` calls `attach`. The output is read from the container's log file, so several clients can
 attach, and a slow client delays no other. While a client is attached, the spawner (the container runtime)
 writes even partial lines to the log at once. The input goes to the container's stdin or terminal.
+
+A `PodWorker` runs one pod. A container has a name in the pod's manifest (`container`), and another in the
+runtime (`name`).
 """
 
 import contextlib
@@ -44,6 +47,7 @@ class _Input:
         self._runtime = runtime
         self._name = name
         self._target = target
+        # Writes the client's messages to `target`, which is the container's pipe or terminal.
         self._stdin = Stdin(target, tty=spec.tty)
         self._tty = spec.tty
         self._once = spec.stdinOnce
@@ -56,7 +60,7 @@ class _Input:
         return time.monotonic() >= self._detach_at
 
     async def write(self, message: streams.StreamInput) -> None:
-        """Handles a message of the client."""
+        """Handles a message of the client: input data, a new terminal size, or the `end` of its input."""
         if message.data or message.HasField("size"):
             await self._stdin.write(streams.StreamInput(data=message.data, size=message.size))
         if message.end and self._detaches:
@@ -107,6 +111,7 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
     def ended() -> bool:
         return not is_same_run_active() or is_detached()
 
+    # With -1, the whole log is read, and with 0 only what is written from now on.
     query = LogQuery(follow=True, tail_lines=-1 if options.from_start else 0)
     runtime = worker.context.runtime
     async with aclosing(read_records(worker.directory.log(container, run), query, ended)) as chunks:
@@ -117,6 +122,7 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
         if fd >= 0:
             client_input = _Input(runtime, name, AsyncFile(fd), spec, detach_at_end=options.detach_at_end)
         try:
+            # The first message tells the client that the stream is open.
             await call.send(opened=True)
             if client_input is not None and options.stdin:
                 if spec.tty:
@@ -147,6 +153,7 @@ async def _input_of(runtime: Runtime, name: str) -> int:
     try:
         return await runtime.attach(name) if name else -1
     except RuntimeLost:
+        # The spawner itself has ended, and every container with it.
         raise
     except RuntimeFailure:
         return -1

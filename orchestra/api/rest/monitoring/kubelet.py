@@ -26,7 +26,8 @@ from orchestra.store.objects import ObjectStore
 
 _KUBELET_PORT: Final = "10250"
 # For each page, the level of detail that the agent is asked for. HEALTH only checks that the agent is
-# connected, and EXPOSITION gets the agent's own metrics as finished text in Prometheus' format.
+# connected, and EXPOSITION gets the agent's own metrics as finished text in Prometheus' format. TOTALS has
+# the counters of CPU time and memory, COUNTERS has all counters, and SUMMARY adds the rates.
 _DETAIL_BY_PAGE: Final = {
     "healthz": metrics.HEALTH,
     "metrics": metrics.EXPOSITION,
@@ -40,7 +41,10 @@ _PROMETHEUS_HEADERS: Final = (("content-type", "text/plain; version=0.0.4; chars
 
 
 class NodeProxy:
-    """The handler of `nodes/proxy`."""
+    """The handler of `nodes/proxy`.
+
+    `usage` gets measurements from the agents. `pod_streams` opens streams to them, for ports and logs.
+    """
 
     def __init__(self, objects: ObjectStore, usage: MetricsService, pod_streams: PodStreams) -> None:
         self._objects = objects
@@ -49,12 +53,16 @@ class NodeProxy:
         self._proxy = ProxyHandlers(objects, pod_streams)
 
     async def answer(self, call: RestCall) -> HttpResponse | None:
-        """Answers with a kubelet's page, or proxies the request if it names a port other than 10250."""
-        # The name in the path has the form [SCHEME:]NODE[:PORT].
+        """Answers with a kubelet's page, or proxies the request if it names a port other than 10250.
+
+        Returns None if the response has already been streamed to the client.
+        """
+        # `call.target` is what the URL path names. That name has the form [SCHEME:]NODE[:PORT].
         target = parse_target(call.target.name)
         page = call.target.path_suffix.strip("/")
         node = await self._objects.get(NODE, "", target.name)
         if target.port not in ("", _KUBELET_PORT):
+            # `number` is the port as an integer, or 0 if it is not a valid number.
             if not target.number:
                 raise BadRequest(f'"{target.port[:32]}" is not the number of a port')
             stream_request = streams.StreamRequest(
@@ -88,6 +96,7 @@ class NodeProxy:
         if page == "runningpods":
             return await _send_pods(call, [pod.SerializeToString() for pod in pages.running_pods()])
         if page == "stats/summary":
+            # The default format is JSON.
             return call.document_response(pages.summary(), formats.ResponseFormat())
         text = pages.cadvisor() if page == "metrics/cadvisor" else pages.resource()
         return HttpResponse(200, _PROMETHEUS_HEADERS, text.encode())

@@ -1,9 +1,9 @@
 """Reports which masters the connected nodes cannot reach, according to their agents' heartbeats.
 
-A *session* is an agent's stream to the leading master. An agent that cannot reach the leader connects to
-another master, which *relays* its session. The cluster's status lists each node that cannot reach a master as
-a `Detour`. A leader that no node reaches uses `relaying_masters` to choose a successor (see
-`master/leader_handover.py`).
+A *session* is the stream from a node's agent to the leader, the master that runs the controllers. An agent
+that cannot reach the leader connects to another master, which *relays* its session. A session's `relay` is
+the name of that master, or "". The cluster's status lists each node that cannot reach a master as a `Detour`.
+A leader that no node reaches uses `relaying_masters` to choose a successor (see `master/leader_handover.py`).
 """
 
 import asyncio
@@ -38,8 +38,8 @@ class MasterReachability:
         """
         is_already_running = self._trying.locked()
         async with self._trying:
-            # `synced` means that the agent has applied its initial snapshot. `masters` has the masters'
-            # addresses as they were last sent to the agent.
+            # `synced` means that the agent has applied the objects that it was sent at the session's start.
+            # `masters` has the masters' addresses as they were last sent to the agent.
             candidates = [
                 session for session in self._sessions if session.synced and len(session.masters) > 1
             ]

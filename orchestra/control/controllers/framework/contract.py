@@ -106,22 +106,28 @@ class ControllerContext:
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "selections", PodSelectorIndex(self.informers.of(POD)))
+        # The function returns whether controllers have used up their time in the event loop's last iteration.
         object.__setattr__(self, "bursts", PodBursts(self.clock, is_bulk_work_waiting))
         # With `replays=False`, the handler is not called for the pods that are cached already.
         self.informers.of(POD).subscribe(self.bursts.pod_changed, replays=False)
 
     @property
     def lease_ns(self) -> int:
-        """The longest lease that a node's agent may currently hold."""
+        """The longest lease that a node's agent may currently hold: the configured time, plus any extension.
+
+        An agent that reaches no master for the length of its lease kills the pods that must never run twice
+        at once, so that they can safely be replaced elsewhere.
+        """
         return self.settings.node_lease_ms * NS_PER_MS + self.liveness.lease_extension_ns
 
     @property
     def is_standby(self) -> bool:
         """Whether this master is not yet the leader, so that the store refuses its controllers' writes.
 
-        A standby master already runs the informers' handlers, but no workers.
+        The leader is the master that was elected to run the controllers. A standby master already runs the
+        informers' handlers, but no workers.
         """
-        # The guards are preconditions of every write. NO_TERM is a guard that never holds.
+        # `guarded_store` adds its guards to every write as preconditions. NO_TERM is one that never holds.
         return self.objects.guarded_store.guards == NO_TERM
 
 

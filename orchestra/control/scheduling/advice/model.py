@@ -1,8 +1,9 @@
 """A simulated copy of the cluster, on which `orchestra why` tries changes and then undoes them.
 
-It runs the real scheduling cycle on a ClusterView that is built from a snapshot of API objects. A "trial" is
-a `with` block whose changes are undone at its end. A "shape" has the fields of a pod that affect scheduling,
-and a "claim" is a PersistentVolumeClaim.
+That command explains why a pod gets no node, and suggests changes that would help. This module runs the real
+scheduling cycle on a ClusterView (the scheduler's record of the nodes and of the pods on each), which it
+builds from a snapshot of API objects. A "trial" is a `with` block whose changes are undone at its end. A
+"shape" has the fields of a pod that affect scheduling, and a "claim" is a PersistentVolumeClaim.
 """
 
 from collections import defaultdict
@@ -48,7 +49,10 @@ class SimulatedStorage(Protocol):
         ...
 
     def claim_nodes(self, pod: core.Pod) -> Mapping[str, str]:
-        """Returns the node that has the data of each claim of a pod, for the claims that can be moved."""
+        """Returns the node that has the data of each claim of a pod, for the claims that can be moved.
+
+        Only the volumes that Orchestra has provisioned can be moved to another node.
+        """
         ...
 
     def moved(self, namespace: str, claim: str, node: str) -> AbstractContextManager[None]:
@@ -87,12 +91,14 @@ class SimulatedCluster:
         self.budgets: defaultdict[str, list[policy.PodDisruptionBudget]] = defaultdict(list)
         for budget in snapshot.budgets:
             self.budgets[budget.metadata.namespace].append(budget)
-        # Finds the NetworkPolicies that select a pod. A shape includes the name of one such policy.
+        # Finds the NetworkPolicies that select a pod. A shape includes the name of one such policy, because
+        # the pod then needs a node that can enforce it.
         self._selections = PolicySelections(snapshot.policies)
         # The simulated `status.used` of each of the snapshot's quotas, in the same order.
         self._quota_usage = [amounts.parse_amounts(quota.status.used) for quota in snapshot.quotas]
         self._undo = ExitStack()
-        # A lower bound for the priorities of all placed pods. A pod at or below it cannot preempt.
+        # A lower bound for the priorities of all placed pods. A pod at or below it cannot preempt. It starts
+        # at the highest value that a user's PriorityClass may have.
         self.lowest_priority = USER_PRIORITY_MAX
         for namespace in snapshot.namespaces:
             self.view.set_namespace(namespace.metadata.name, dict(namespace.metadata.labels))

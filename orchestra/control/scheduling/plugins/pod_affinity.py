@@ -6,6 +6,10 @@ A "shape" has the fields of a pod that affect scheduling, and sets of nodes are 
 its selector and namespaces, `key` is its topology key, and a negative `weight` means anti-affinity. A
 "counter" has the number of matching pods in each topology domain, and its `occupied` is the set of nodes
 whose domain has any. A "placed" pod is bound to a node or assumed on one.
+
+`PodQuery(scopes)` counts the pods that are in all of the scopes, and `PodQuery(term=...)` the pods that
+declare that term themselves. An `Exclusion` is resolvable if evicting pods may remove it. A `NodesByValue`
+maps a number, such as a score, to the set of nodes that have it.
 """
 
 from collections.abc import Iterator
@@ -47,6 +51,7 @@ class InterPodAffinity:
                 yield Exclusion(
                     counter.occupied, ANTI_AFFINITY, is_resolvable=True, rule=term, counter=counter
                 )
+        # The terms of placed pods that select the incoming pod.
         for term in topology.terms_matching(shape, is_required=True):
             if term.weight < 0:
                 counter = topology.counter(PodQuery(term=term), term.key)
@@ -58,6 +63,7 @@ class InterPodAffinity:
         """Adds a term's weight for each matching pod in a node's domain, and scales the sums to 0-100."""
         topology = candidates.view.topology
         shape = candidates.shape
+        # `has_terms` is whether any placed pod has a term that can select a pod.
         if not shape.rules.terms and not topology.has_terms:
             return {}
         counted = [(term, PodQuery((term.scope,))) for term in shape.rules.terms if not term.is_required]
@@ -69,6 +75,7 @@ class InterPodAffinity:
         for term, query in counted:
             by_count = topology.counter(query, term.key).nodes_by_count
             sums = add_to_values(sums, [(count * term.weight, nodes) for count, nodes in by_count.items()])
+        # The lowest and the highest sum among the nodes that have room for the pod.
         low, high = candidates.value_range(sums) if len(sums) > 1 else (0, 0)
         return map_values(sums, lambda total: MAX_SCORE * (total - low) // (high - low)) if high > low else {}
 

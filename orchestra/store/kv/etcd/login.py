@@ -28,6 +28,7 @@ class EtcdLogin:
     """Holds the user's token, and gets a new one after etcd has rejected it. Does nothing without a user."""
 
     def __init__(self, access: EtcdAccess) -> None:
+        # The credentials for the etcd cluster.
         self._access = access
         self._token: Metadata = ()
         # Whether the next call must log in first.
