@@ -47,7 +47,7 @@ class Allocatable:
         used = {"pods": 0}
         for worker in self._registry.active_workers():
             # A deleted pod no longer counts, so that its replacement can start. A complete pod is one whose
-            # containers have all ended for good, or can never start.
+            # containers have all ended permanently, or can never start.
             is_counted = not worker.state.deleted and not worker.state.is_complete
             if is_counted and worker.uid != uid and not worker.uid.startswith(PROXY_UID):
                 used["pods"] += 1
