@@ -3,7 +3,27 @@
 `main.py` calls `Agent.run`. The agent's components are created and connected in `daemon/parts.py`.
 
 Containers are children of the spawner, a separate process that outlives the agent. So a restarted agent takes
-over the pods of the previous one. The agent talks to the leading master through one gRPC stream, its session.
+over the pods of the previous one. The agent talks to the leading master (the control plane server that runs
+the controllers) through one gRPC stream, its session.
+
+These components in `parts` do not have a counterpart of the same name in the kubelet:
+
+    supervisor       runs the background tasks, and restarts those that crash
+    registry         holds a worker for each pod, which runs that pod; `context` is what the workers share
+    updates          starts and stops pods as the master demands
+    reporter         reports Events and the statuses of pods and the node; `status` builds the node's status
+    store            the on-disk copy of the node's objects, from which it starts without a master
+    persistence      saves other components' state in `store`, and loads it at the start
+    identity         the node's TLS credentials; `tokens` are the pods' ServiceAccount tokens
+    lease            the masters' promise not to start this node's pods elsewhere until a certain time
+    node_port_proxy  a userspace proxy for Services; its `catalog` has all Services and EndpointSlices
+    ingress          runs the node's proxy for Ingresses, as a static pod
+    scale_to_zero    asks the master to start a workload without replicas when traffic arrives for it
+    ports            the reservations of the host's ports that pods use
+    streams          serves logs, exec, attach and port-forward
+    provisioner      provisions local PersistentVolumes; `disks` reports the free space for them
+    known_volumes    remembers those volumes, to correct a cluster that was restored from an old backup
+    memory_trimmer   returns this process's free memory to the operating system
 """
 
 import asyncio
@@ -54,8 +74,10 @@ class Agent:
         parts = self.parts
         settings = parts.settings
         settings.data_dir.mkdir(parents=True, exist_ok=True)
-        # Thaw the containers that a killed process has left frozen.
+        # Containers are frozen briefly while their volume is copied. Thaw those that a killed process has
+        # left frozen, which the lock file lists.
         thaw_abandoned(settings.data_dir / LOCK_FILE)
+        # This renames the agent's files that have the wrong type or owner, and returns warnings about them.
         damage_messages = await asyncio.to_thread(move_damaged_files, settings.data_dir)
         # How long containers outlive a killed agent. A negative value means without a limit.
         linger_s = settings.linger_seconds
@@ -65,18 +87,22 @@ class Agent:
         stop_containers = False
         network = None
         try:
+            # What the spawner has kept: the running containers, the pods' sandboxes, and their `checkpoints`
+            # (the state that the previous agent saved for each pod).
             recovered = await runtime.recover()
             stored = await asyncio.to_thread(parts.store.load, boot_id())
             # Without Linux namespaces, the only usable images are folders that users have pushed as images.
             parts.images.only_pushed_folders = runtime.isolation != NAMESPACES
             # Whether no container of the previous agent is still running.
             idle = not recovered.running
-            # A rootless agent passes its uid and gid maps, which discards images unpacked under other maps.
+            # A rootless agent (one with a nonzero `host_uid`) passes the uid and gid maps of its user
+            # namespace, which discards images that were unpacked under other maps.
             await parts.images.open(user_ids.agent_namespace.maps if idle and user_ids.host_uid() else None)
             address = NodeAddress(settings.address, settings.masters, stored.address, idle=idle)
             await address.find()
             parts.node_port_proxy.use_sockets(runtime)
             await parts.node_port_proxy.move(address.value)
+            # This records an Event about a Service whose port cannot be bound.
             parts.node_port_proxy.on_port = parts.reporter.record_port
             if stored.services:
                 parts.node_port_proxy.catalog.load(stored.services)
@@ -87,6 +113,7 @@ class Agent:
             # The fallback gives Services loopback addresses if the node has no pod network.
             parts.fallback.restore(stored.loopback, idle=idle)
             network = parts.network
+            # The stored state is the cluster's address ranges, and the NetworkPolicies.
             await network.open(stored.network, stored.policies, has_pods=bool(recovered.sandboxes))
             # Without the stored Services, a sync would close the node ports that the previous agent left
             # open.
@@ -140,6 +167,7 @@ class Agent:
                 if settings.metrics_listen:
                     parts.supervisor.start("metrics", self._serve_metrics, restart=False)
                 self.ready.set()
+                # This sends READY=1 to systemd.
                 notify.report_ready(f"node {settings.name}")
                 parts.memory_trimmer.schedule()
                 log.info("agent started", name=settings.name, runtime=runtime.isolation)
@@ -147,7 +175,8 @@ class Agent:
                     with (live or LiveSettings(settings)).subscribe(self._reconfigure):
                         await self._wait_for_stop(stop, has_pods=bool(stored.pods))
                 except RuntimeLost:
-                    # The next agent restarts the pods on this node, so the master need not replace them.
+                    # The next agent restarts the pods on this node, so the master is asked to wait for
+                    # RESTART_SECONDS before it replaces them.
                     await parts.session.say_goodbye(restarting_s=RESTART_SECONDS)
                     raise
                 parts.store.save_services(parts.node_port_proxy.catalog.dump)
@@ -189,7 +218,8 @@ class Agent:
     def _create_death_notice(self, linger_s: float) -> DeathNoticeUpdater:
         """Prepares the "death notice", a call that the spawner makes if the agent dies.
 
-        With it, the spawner vouches to the master that the node's pods still run.
+        With it, the spawner tells the master that the node's pods still run, and for how long to wait for the
+        next agent. `parts.instance` is the random id of this run of the agent.
         """
         parts = self.parts
         restart_s = RESTART_SECONDS if linger_s < 0 else min(RESTART_SECONDS, int(linger_s))
@@ -217,6 +247,7 @@ class Agent:
             parts.reporter.node_changed()
             if now != before:
                 await parts.address_change.address_changed(before)
+                # If the machine no longer has the old address, the session's connection cannot work.
                 if not is_assigned(before):
                     parts.session.reconnect()
 
@@ -235,6 +266,7 @@ class Agent:
             await first_of(
                 stop.wait(),
                 self.parts.supervisor.wait_for_failure(),
+                # This fails if the masters permanently refuse to let a node without pods join.
                 self.parts.identity.fail_if_refused(has_pods=has_pods),
             )
         except SupervisedFailure as error:

@@ -1,7 +1,7 @@
 """Saves a pod's checkpoint in the container runtime, whose process outlives the node agent.
 
-A checkpoint is the pod's state as text, from which a restarted agent continues to run the pod. Each pod's
-worker (`worker.py`) has one writer.
+A checkpoint is the pod's state as text, from which a restarted agent continues to run the pod. Each pod has
+one writer, which belongs to the object that runs the pod (`worker.py`).
 """
 
 from orchestra_agent.runtime.contract import Runtime
@@ -20,7 +20,10 @@ class CheckpointWriter:
         self._exited: list[str] = []
 
     def add_exit(self, container: str) -> None:
-        """Notes that the next checkpoint includes the exit of `container`, named `<pod uid>/<name>/<run>`."""
+        """Notes that the next checkpoint includes the exit of `container`.
+
+        It is named `<pod uid>/<container name>/<run>`, where the run counts the container's starts.
+        """
         self._exited.append(container)
 
     def save(self, checkpoint: str) -> None:

@@ -2,6 +2,9 @@
 
 `kv.py` calls it. A cluster-admin writes directly to the store. For any other caller, the write becomes a
 create, update or delete of the Kubernetes API, so that it cannot bypass validation and admission.
+
+`right_to(verb, key)` parses a key into RBAC attributes: the resource, the namespace and the name that the key
+stands for. `BY_PLURAL` has the built-in kinds by their resource names, such as "pods".
 """
 
 from google.protobuf.message import DecodeError
@@ -33,17 +36,19 @@ class ObjectWrites:
 
         It is False for a cluster-admin, who may write any bytes, to repair objects that the API cannot read.
         """
+        # CALLER is a context variable with the current request's caller. EVERYTHING is the permission that
+        # only a cluster-admin has.
         return not await self._gate.allows(CALLER.get().user, EVERYTHING)
 
     async def encrypt_put(self, put: Put) -> Put:
-        """Returns a cluster-admin's put with its value encrypted, if it is a Secret or a similar resource."""
+        """Returns a cluster-admin's put, with its value encrypted if the resource is encrypted at rest."""
+        # A value that is already encrypted, or that is not an API object, is stored as it is.
         if not is_plaintext_object(put.value):
             return put
         return await EncryptedStore(self._objects.store, self._gate.keys).encrypt_put(put)
 
     async def put(self, put: Put) -> int:
         """Creates or replaces the object; returns its revision."""
-        # The authorization attributes have the resource, the namespace and the name that the key stands for.
         target = right_to("update", put.key)
         kind = BY_PLURAL[target.resource]
         if put.lease or put.ignore_value or put.prev_kv:

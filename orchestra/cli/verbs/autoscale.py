@@ -114,8 +114,10 @@ def _missing_request_warning(target: ApiObject, spec: v2.HorizontalPodAutoscaler
 
 async def _autoscale(session: Session) -> int:
     spec = _spec_from_flags(session)
+    # This knows the mode of --dry-run, and prints the results. `finish` prints the objects for --output.
     changes = ChangePrinter(session)
-    # Fetches the objects that the command line names, which may be custom objects.
+    # Fetches the objects that the command line names, which may be custom objects. The errors for those that
+    # cannot be fetched are kept in `failures`, and raised at the end.
     found = await find(session, custom=True)
     if not found.objects and not found.failures:
         raise OrchestraError("no objects passed to autoscale")
@@ -158,6 +160,7 @@ COMMANDS = (
             Flag("name", "The autoscaler's name (default: the workload's name)."),
             OUTPUT,
             RECURSIVE,
+            # This is --show-managed-fields.
             MANAGED_FIELDS,
         ),
         """

@@ -1,7 +1,9 @@
 """Copies the built-in registry's files between a backup and the data directory of a stopped master.
 
-The `orchestra snapshot` commands use this. A piece is a blob or a manifest. A backup consists of a snapshot
-of the store, which has a record for each piece, and an archive (the annex) with the pieces' contents.
+The `orchestra snapshot` commands use this. A piece is a blob or a manifest of a container image. A backup
+consists of a snapshot of the cluster's key-value store, and an archive (the annex) with the pieces' contents.
+The store has a record for each piece, under a key that begins with PREFIX. An item is one file in the annex.
+FOLDER is the name of the registry's folder in the data directory of a master (a control plane server).
 """
 
 from collections.abc import Iterator
@@ -42,6 +44,7 @@ def restore_pieces(annex: Annex, data_dir: Path) -> None:
     """Stores the pieces of a backup in a data directory. Raises: OrchestraError, OSError."""
     disk = RegistryDisk(data_dir / FOLDER)
     for item in annex.items(BACKUP_ITEM_PREFIX):
+        # An item has a `problem` if its piece could not be read when the backup was taken.
         if not item.problem:
             # A draft is a temporary file. `commit` checks its digest, and stores it as the piece.
             draft = disk.draft()

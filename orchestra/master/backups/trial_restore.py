@@ -1,6 +1,7 @@
 """Proves that a backup works: restores it as `orchestra snapshot restore` does, and starts a store on it.
 
-`worker.py` calls this for each scheduled backup, in a child process of the master, because it blocks.
+`worker.py` calls this for each scheduled backup, in a child process of the master, because it blocks. The
+store is Orchestra's replacement for etcd, and a `Member` is one server of its Raft cluster.
 """
 
 from pathlib import Path
@@ -22,11 +23,14 @@ from orchestra.store.replication.storage.bootstrap import single_member
 async def restore_on_trial(file: Path, key_file: Path, data_dir: Path) -> list[str]:
     """Restores a backup into `data_dir`, and checks that it has all store entries and that they decrypt.
 
-    `key_file` has the master's secret keys. Returns the objects that do not decrypt, as
+    `key_file` has the keys that encrypt Secrets. Returns the objects that do not decrypt, as
     secrets/NAMESPACE/NAME. Raises: OrchestraError.
     """
+    # This writes the data directory of a new Raft cluster whose only member is named "trial". `SystemDisk` is
+    # the real file system. `info.keys` is the number of entries in the backup.
     info = restore_backup(SystemDisk(), file, data_dir, single_member("trial"))
-    # `store_in_backup` reads the backup's key-value state. A cluster without authentication has no keys.
+    # `store_in_backup` reads the backup's entries, and `restored_keys` loads the key file and checks that it
+    # belongs to them. It returns None for a cluster without authentication, which has no encryption keys.
     keys = restored_keys(store_in_backup(file), key_file) or MasterKeys()
     member = await Member.open(data_dir, "trial")
     try:

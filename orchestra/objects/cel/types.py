@@ -101,11 +101,15 @@ def map_of(key: CelType, value: CelType) -> CelType:
 def optional_of(value: CelType) -> CelType:
     """Returns the type of an optional value.
 
-    For a variable of this type, pass `Optional(json)` or `NONE` from `values.py`.
+    For a variable of this type, pass `Optional(json)`, or `NONE` for an empty one. Both are in `values.py`.
     """
     return CelType("opaque", OPTIONAL_NAME, (value,))
 
 
 def object_type(name: str, fields: Mapping[str, CelType]) -> CelType:
-    """Returns a type with fields. Its values are dicts or `Lazy` objects, keyed by these field names."""
+    """Returns a type with fields.
+
+    Its values are keyed by these field names. They are dicts, or `values.Lazy` objects, which compute each
+    field at its first use.
+    """
     return CelType("object", name, fields=fields)

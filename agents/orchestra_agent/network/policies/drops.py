@@ -1,8 +1,8 @@
 """Aggregates and rate-limits the reports of packets that NetworkPolicies have dropped. It does no I/O.
 
 The kernel counts dropped packets in nftables sets. `enforcer.py` passes those counts in, and records each
-report as an Event on the pod. Even a flood or a port scan costs a bounded amount of memory, and of writes to
-the store.
+report as an Event on the pod. Even a flood or a port scan costs only a bounded amount of memory, and a
+bounded number of Events.
 """
 
 from collections import Counter
@@ -39,7 +39,7 @@ class Drop(NamedTuple):
 
 
 def decode(direction: str, key: bytes) -> tuple[str, Drop]:
-    """Decodes a key of the table's sets of drops into the name of the pod's network device and the drop.
+    """Decodes a key of an nftables set of drops into the name of the pod's network device and the drop.
 
     The key has the device's name in 16 bytes, the peer's address, and the protocol and the port in 4 bytes
     each.
@@ -47,6 +47,7 @@ def decode(direction: str, key: bytes) -> tuple[str, Drop]:
     device = key[:16].rstrip(b"\0").decode()
     peer = str(ip_address(key[16:-8]))
     protocol = key[-8]
+    # PROTOCOL_NAMES has the numbers of TCP, UDP and SCTP, the protocols with ports.
     port = int.from_bytes(key[-4:-2], "big") if protocol in PROTOCOL_NAMES else 0
     return device, Drop(direction, peer, protocol, port)
 

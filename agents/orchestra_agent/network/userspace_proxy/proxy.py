@@ -61,10 +61,12 @@ class NodePortProxy:
         self._ports_of: dict[ServiceKey, set[ProxyPort]] = {}
         # The routes for pods' host ports, by ("", uid).
         self._host_ports: dict[ServiceKey, list[ProxyRoute]] = {}
+        # For each place, the object that holds its route, and chooses an endpoint for each connection.
         self._balancers: dict[ProxyPort, PortBalancer] = {}
         # Whether the listening sockets may differ from those that `_balancers` needs.
         self._places_changed = True
         self._syncing = asyncio.Lock()
+        # Tracks the UDP flows of all ports, and ends the idle ones.
         self._flows = FlowTable()
         self._listeners = NodePortListeners(
             address, self._accept, self._report_port, self._rng, self._receive
@@ -72,6 +74,7 @@ class NodePortProxy:
         self._connections: set[ProxiedConnection] = set()
         # The unfinished tasks that `sync` has returned.
         self._answer_waits: set[asyncio.Task[None]] = set()
+        # The endpoints that have refused a connection or timed out. They are chosen last until they recover.
         self.unhealthy = UnhealthyEndpoints(self._endpoints, self._rng)
         self._closed = False
         # Called with a Service, a port that cannot be bound, and the reason. Once the port has been bound, it
@@ -150,6 +153,7 @@ class NodePortProxy:
                 self._places_changed = False
                 try:
                     routes = (balancer.route for balancer in self._balancers.values())
+                    # `listens` is False while a pod in the node's network needs the port itself.
                     await self._listeners.listen([route.proxy_port for route in routes if route.listens])
                 except BaseException:
                     self._places_changed = True
@@ -208,6 +212,8 @@ class NodePortProxy:
         """Gives the ports of a Service that can scale to zero their gates, which hold connections."""
         can_sleep = self._get_waker is not None and self.catalog.scales_to_zero(key)
         for balancer in self._balancers_of(key):
+            # An offline catalog may not show that the Service is asleep, so connections then wait longer for
+            # an endpoint.
             balancer.may_be_asleep = can_sleep and self.catalog.offline
             if can_sleep:
                 self.sleeping.update(balancer, sleeps=self.catalog.is_asleep(key))
@@ -233,14 +239,17 @@ class NodePortProxy:
     # -- connections -----------------------------------------------------------------------------
 
     def _accept(self, place: ProxyPort) -> asyncio.Protocol:
+        """Returns the protocol for the client's side of a new TCP connection."""
         return (
             ProxiedConnection(self, self._balancers[place]).client if place in self._balancers else _Refuser()
         )
 
     def _receive(self, place: ProxyPort, bound: socket.socket) -> DatagramPort:
+        """Returns the object that serves a newly bound UDP socket."""
         return DatagramPort(bound, lambda: self._balancers.get(place), self._flows, self._hold_datagram)
 
     def _hold_datagram(self, port: PortBalancer, size: int, send: Send) -> bool:
+        """Returns whether a datagram is held until a pod has started. `send` then forwards it."""
         return self.sleeping.hold_datagram(port, size, send)
 
     def admit(self, connection: ProxiedConnection) -> bool:

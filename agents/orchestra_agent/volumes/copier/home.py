@@ -1,7 +1,9 @@
 """Manages the folders in a provisioned PersistentVolume's directory on one node, the volume's *home*.
 
-`verbs.py` uses it for the commands that move, replicate, snapshot and restore a volume. Folders change roles
-only by synced renames, so after a power cut each folder except `draft` and `trash` is complete or absent.
+`verbs.py` uses it for the commands with which the master moves, replicates, snapshots and restores a volume.
+The agent runs each command in a child process, the copier. A *task* is one such move or restore, whose
+commands the master may send again after a failure. Folders change roles only by synced renames, so after a
+power cut each folder except `draft` and `trash` is complete or absent.
 
     data            the live data, which pods mount
     copy            the last complete copy that was received from another node

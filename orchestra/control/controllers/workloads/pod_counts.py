@@ -3,6 +3,9 @@
 The informer may have to decode a cached pod each time that it is read. With these counts, the ReplicaSet
 controller can replace one pod of a large ReplicaSet without decoding all the others. A pod is *active* if it
 has neither finished nor been deleted.
+
+The informer's index BY_CONTROLLER lists pods by the uid in their controller ownerReference, which
+`controller_uids` returns.
 """
 
 from typing import Final
@@ -23,6 +26,7 @@ _INACTIVE = "inactive/"
 
 
 def _owner_and_labels_keys(pod: core.Pod) -> list[str]:
+    # `labels_of` returns the labels as sorted pairs, so equal labels give equal keys.
     return [f"{uid}{labels_of(pod)}" for uid in controller_uids(pod)]
 
 
@@ -41,6 +45,7 @@ class PodCounter:
 
     def __init__(self, pods: Informer[core.Pod]) -> None:
         self._pods = pods
+        # `of_metadata` tells the informer that the keys can change only when a pod's metadata does.
         pods.add_index(_BY_OWNER_AND_LABELS, _owner_and_labels_keys, of_metadata=True)
         pods.add_index(_NOT_SERVING, _not_serving_keys)
 
@@ -55,13 +60,13 @@ class PodCounter:
         inactive = pods.count_by_index(_NOT_SERVING, _INACTIVE + uid)
         if inactive > inactive_max:
             return None
+        # One pod of the owner, the last that was indexed. If all pods have its labels, it stands for them.
         sample = pods.last_by_index(BY_CONTROLLER, uid)
         if sample is None:
             return None
         if pods.count_by_index(_BY_OWNER_AND_LABELS, _owner_and_labels_keys(sample)[0]) != total:
             return None
         active = total - inactive
-        uniform_counts = UniformPodCounts(
-            sample, active, active - pods.count_by_index(_NOT_SERVING, _UNREADY + uid)
-        )
+        ready = active - pods.count_by_index(_NOT_SERVING, _UNREADY + uid)
+        uniform_counts = UniformPodCounts(sample, active, ready)
         return uniform_counts, pods.by_index(_NOT_SERVING, _INACTIVE + uid)

@@ -41,6 +41,7 @@ async def delete_matching(
     """
 
     async def delete_one(obj: ObjectT) -> None:
+        # This lets other tasks run if this iteration of the event loop has taken too long.
         await yield_if_due()
         await delete(obj.metadata.namespace, obj.metadata.name)
 
@@ -67,7 +68,7 @@ async def delete_matching(
                 return count
             after = page.kvs[-1].key
     except Unavailable as error:
-        # Earlier objects may already be deleted, so the error must not promise that nothing was written.
+        # `not_done` promises the client that nothing was written, but earlier objects may already be deleted.
         error.not_done = False
         raise
 
@@ -75,12 +76,14 @@ async def delete_matching(
 async def remove_unreadable(store: GuardedStore, kind: Kind[ObjectT], kv: KeyValue) -> ObjectT:
     """Deletes a key whose value cannot be decoded, and returns an object with only its name.
 
+    `store` is the key-value store, with deadlines, and with checks that make a deposed leader's writes fail.
     Raises: Conflict if the value is decodable after all, or has changed since it was read.
     """
     obj = name_only(kind, kv.key)
     try:
         ObjectDecoder().decode(kind, kv)
     except UnreadableObject:
+        # As in an etcd transaction, the key is deleted only if its mod_revision is still the same.
         unchanged = Compare(kv.key, CompareTarget.MOD, CompareResult.EQUAL, kv.mod_revision)
         if (await store.commit([unchanged], [DeleteRange(kv.key)])).succeeded:
             return obj
