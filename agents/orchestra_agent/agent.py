@@ -6,7 +6,7 @@ Containers are children of the spawner, a separate process that outlives the age
 over the pods of the previous one. The agent talks to the leading master (the control plane server that runs
 the controllers) through one gRPC stream, its session.
 
-These components in `parts` do not have a counterpart of the same name in the kubelet:
+The components in `parts` include:
 
     supervisor       runs the background tasks, and restarts those that crash
     registry         holds a worker for each pod, which runs that pod; `context` is what the workers share

@@ -21,6 +21,8 @@ def run_master_command(session: Session) -> int:
         raise UsageError(f"master takes no arguments, got {session.arguments[0]!r}")
     # Import `cryptography.x509` with a slow part left out, before another module imports it in full.
     import_x509()
+    # `sources` merges the command line, the environment and the file. `config` turns the flags into settings
+    # with `settings_of`. On SIGHUP it updates those of the RELOADABLE flags; the others need a restart.
     sources = FlagSources("master", FLAGS, session.options, session.given_flags)
     config = DaemonConfiguration(sources, settings_of, RELOADABLE)
     from orchestra.aio.lifetime import run_until_stopped
@@ -65,6 +67,7 @@ COMMANDS = (
     orchestra master --listen 10.0.0.1:7070 --store https://10.0.0.1:2379,https://10.0.0.2:2379 \\
       --etcd-cafile ca.crt --etcd-user orchestra --etcd-password-file password
     """,
+        # A standalone command is called outside an event loop, and creates its own.
         run_standalone=run_master_command,
     ),
 )

@@ -53,7 +53,8 @@ class Applier:
         if not filenames(session):
             raise UsageError("must specify -f: a file, a folder, or - for standard input")
         validate = getattr(options, "validate", "strict")
-        # A manifest for server-side apply may be partial: it has only the fields that its manager owns.
+        # A manifest for server-side apply may be partial: it has only the fields that its manager owns. The
+        # loader asks the server about the kinds of custom objects, if there are any.
         return cls(
             session,
             await load_with_custom_kinds(
@@ -83,6 +84,7 @@ class Applier:
             await validate_locally(self._session, self.loaded, obj)
             return obj, "created"
         send = partial(self._send, obj)
+        # This calls `send`, and reports validation errors with their positions in the manifest's file.
         result, outcome = await write_manifest(self._session, self.loaded, obj, send, dry_run=dry_run)
         if dry_run:
             self._planned.add(result)
@@ -91,6 +93,8 @@ class Applier:
     async def _send(self, obj: ApiObject, dry_run: bool) -> tuple[ApiObject, str]:
         client = self._session.client
         options = self._session.options
+        # The objects of this dry run that admission looks up for `obj`, such as its Namespace. They are sent
+        # along, because the server does not have them.
         planned = self._planned.needed_by(obj)
         if not options.server_side:
             return await client.apply(obj, dry_run=dry_run, planned=planned)

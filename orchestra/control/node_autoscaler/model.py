@@ -5,6 +5,9 @@ the administrator's program that starts and stops machines. A `NodeShape` is a k
 and to *order* nodes is to request them from the provider. `PodShape` is unrelated: it is the scheduler's
 summary of a pod's requests and constraints. A pod is *movable* unless it is a DaemonSet's pod or a static
 pod.
+
+The scheduler also provides `ClusterView`, its record of the nodes and the pods placed on them, and
+`SchedulingCycle`, which filters and scores these nodes for one pod.
 """
 
 from collections import Counter
@@ -54,6 +57,7 @@ class ScalingInput:
     overdue: Collection[str] = ()
     # Counts the plans, so that successive plans examine different nodes of a large cluster.
     plan_number: int = 0
+    # Whether a node's machine also runs a control plane server.
     is_master: Callable[[core.Node], bool] = lambda node: False
     daemon_sets: Sequence[apps.DaemonSet] = ()
     # ReplicaSets, ReplicationControllers and StatefulSets, by uid.
@@ -85,7 +89,8 @@ class ScalingPlan:
     unneeded: set[str] = field(default_factory=set)
     # The nodes that must be kept for another reason than their load, with that reason.
     kept: dict[str, str] = field(default_factory=dict)
-    # By node: its new stage of removal (see `state.py`), and the reason. The stage "" cancels the removal.
+    # By node: the step that its removal has now reached (see `state.py`), which is stored in an annotation,
+    # and the reason. The step "" cancels the removal.
     stages: dict[str, tuple[str, str]] = field(default_factory=dict)
     evict: list[core.Pod] = field(default_factory=list)
     # By shape: the drained nodes that the provider may now remove.
@@ -137,6 +142,8 @@ class ClusterModel:
             yield
         for pod in self._cluster.pods:
             encoded = pod.SerializeToString()
+            # `owner_of` returns the ownerReference to the pod's controller. FINISHED has the phases Succeeded
+            # and Failed.
             if owner := owner_of(pod):
                 self._of_owner.setdefault(owner.uid, []).append(encoded)
             if pod.status.phase not in FINISHED:
@@ -165,6 +172,8 @@ class ClusterModel:
         """Returns what a pod requires of a node, and the reason if its claims rule out all nodes, or ""."""
         # `first_of` returns the name of a NetworkPolicy that selects the pod, or "".
         shape = shape_of(pod, self._selections.first_of(pod))
+        # `needs.nodes` has the sets of nodes to which the claims restrict the pod. `needs.obstacle` is the
+        # reason if they rule out all nodes.
         needs = self._claims.needs(pod) if self._claims and claim_names(pod) else VolumeNeeds()
         if needs.nodes:
             shape = replace(shape, volume_nodes=tuple(needs.nodes))

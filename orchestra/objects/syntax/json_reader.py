@@ -1,8 +1,8 @@
 """Parses JSON manifests into trees in which every value has its line number, which json.loads cannot do.
 
-`documents` calls it. A text may have several top-level values, each of which becomes a document. The parser
-does not recurse, so deep nesting causes an error and not a stack overflow. A `Budget` limits the number of
-values.
+`documents.py` calls it. A text may have several top-level values, each of which becomes a document. The
+parser does not recurse, so deep nesting causes an error and not a stack overflow. It passes each key and
+value to a `TreeBuilder`, which assembles the tree. A `Budget` limits the number of values.
 """
 
 import json
@@ -37,6 +37,7 @@ def read_json(text: str, budget: Budget) -> list[Document]:
         builder = TreeBuilder(budget)
         if not reader.read_value(builder):
             return documents
+        # The value `null` gives no document.
         document = builder.document()
         if document is not None:
             documents.append(document)
@@ -96,6 +97,7 @@ class _Reader:
             return False
         if token_type == "mark":
             raise Unreadable(self.line, f'not JSON: expected a value, found "{token}"')
+        # `text` keeps an unquoted value as it was written.
         builder.scalar(
             self._parse_scalar(token_type, token), self.line, text="" if token_type == "string" else token
         )
@@ -137,7 +139,8 @@ class _Reader:
     def _invalid_token_message(self) -> str:
         """Returns the error message for the text at the current position, which is not a valid token."""
         rest = self._text[self._blank_end() :][:16]
-        # Invisible Unicode characters, C-style comments and Markdown fences get messages of their own.
+        # Invisible Unicode characters get a message of their own. Despite its name, `in_key` finds them in
+        # any text. `explain_foreign_syntax` has the messages for C-style comments and Markdown fences.
         if invisible.in_key(rest[:1]):
             return invisible.error_message(rest[0])
         return explain_foreign_syntax(rest) or f"{rest.partition(chr(10))[0]!r} is unexpected"

@@ -28,8 +28,8 @@ def protect(*, has_own_mounts: bool) -> None:
     the process has its own mount namespace already.
     """
     program = path()
-    # Root in an ordinary user's user namespace can change only that user's files, such as a Python that uv
-    # installed.
+    # Root of the host (not only of a user namespace) can change any file. Root in an ordinary user's user
+    # namespace can change only that user's files, such as a Python that uv installed.
     can_change = syscalls.is_host_root() or os.geteuid() == os.stat(program).st_uid == 0
     if os.statvfs(program).f_flag & os.ST_RDONLY or not can_change:
         return
@@ -41,7 +41,8 @@ def protect(*, has_own_mounts: bool) -> None:
         syscalls.mount_read_only(program)
         os.execv(sys.executable, sys.orig_argv)
     except OSError as error:
-        # Root in a container may be unable to mount. In an upgrade, an exit would end every container.
+        # If the node itself is a container, root may be unable to mount. This must not be fatal: during an
+        # upgrade the spawner already has containers, which would all end if it exited.
         print(f"cannot run from a read-only mount of {program}: {error}", file=sys.stderr, flush=True)
 
 

@@ -2,6 +2,10 @@
 
 A master is a control plane server. The relay serves port-forward, the API's proxy subresources, and the
 masters' own calls to webhooks and aggregated API servers. A pod's `PodWorker` is the object that runs it.
+
+A `StreamCall` is the gRPC stream to the master. Its `send` sends one message with the given fields: `opened`
+once connected, then `data`, and `data_end` at the end of the output. Its `receive` starts a task that passes
+each incoming message to a callback. A message's `end` means that the client has finished sending.
 """
 
 import asyncio
@@ -69,8 +73,11 @@ async def _connect_to_pod(worker: "PodWorker", port_request: streams.PortRequest
     network = worker.network
     port = port_request.port
     address = network.addresses[0]
+    # `network.ports` has the containers' declared ports. `host_port` is the port on which the container
+    # really listens for one, and `host` its IP address if it has a particular one.
     declared = [p for ports in network.ports.values() for p in ports if p.container_port == port]
     addresses = [(declared[0].host or address, declared[0].host_port)] if declared else [(address, port)]
+    # `proxy` is set if the connection is for one of the API's proxy subresources.
     if not port_request.HasField("proxy"):
         # Only port-forward also tries the loopback. The permission to use the proxy does not extend to it.
         addresses.append(("127.0.0.1", addresses[0][1]))

@@ -1,14 +1,21 @@
-"""The main loop of the Gateway API controller. `edge/loader.py` calls `run` on the leader.
+"""The main loop of the Gateway API controller.
 
-It watches the Gateway API's objects and the built-in objects to which they refer, and reports each change to
-the `Planner`. The planner computes a plan for each object (its routes and conditions, without I/O) and puts
-the routes into the table that is sent to the nodes' proxies. `status_writer.py` then writes the statuses.
+`edge/loader.py` calls `run` on the leader (the control plane server that runs the controllers). It watches
+the Gateway API's objects and the built-in objects to which they refer, and reports each change to the
+`Planner`. The planner computes a plan for each object (its routes and conditions, without I/O) and puts the
+routes into the table that is sent to the nodes' HTTP proxies. `status_writer.py` then writes the statuses.
 
 A front is a port on which the proxies listen. Its name is "nodes/PORT" for a port on the nodes' own
-addresses, and "NAMESPACE/GATEWAY/PORT" for a port behind a Gateway's Service.
+addresses, and "NAMESPACE/GATEWAY/PORT" for a port behind a Gateway's Service. A front Service is one that
+Orchestra creates to lead to the proxies, such as that of a Gateway. For each port of a Gateway, `TargetPorts`
+allocates the port on the nodes to which its Service forwards.
 
-A fact is something that a plan has looked up, such as another object. When a fact changes, the plans that
-depend on it are computed again. `Edge` is the state that the Ingress and Gateway controllers share.
+A fact is something that a plan has looked up, such as another object, or (POOL_FACT) whether the cluster has
+a pool of load-balancer addresses. When a fact changes, the plans that depend on it are computed again. `Edge`
+is the state that the Ingress and Gateway controllers share.
+
+KINDS are the Gateway API's kinds that have plans, and TLS_POLICY is BackendTLSPolicy. A `ResourceRef` is an
+object's kind, namespace and name. DEFAULT_CLASS_REF refers to Orchestra's own GatewayClass.
 """
 
 import asyncio
@@ -58,9 +65,10 @@ _WORKERS: Final = 4
 
 
 async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
-    """Runs until cancelled, and reads all objects again whenever one of their definitions changes.
+    """Runs until cancelled, with an informer for each of KINDS that is installed.
 
-    The route table keeps its routes meanwhile. `caught_up` is called once all existing objects are planned.
+    Whenever the CustomResourceDefinition of one of them changes, it reads all objects again. The route table
+    keeps its routes meanwhile. `caught_up` is called once all existing objects are planned.
     """
     await run_with_caches(
         edge.context.objects, KINDS, "planner", lambda caches: _PlannerLoop(edge, caches).run(caught_up)
@@ -107,7 +115,7 @@ class _PlannerLoop:
             # The table may have routes of objects that were deleted while no planner was running.
             for kind in (GATEWAY, *ROUTE_KINDS):
                 for source in edge.table.sources(kind):
-                    # A source in the table begins with KIND/NAMESPACE/NAME.
+                    # A source names the object that routes come from, and begins with KIND/NAMESPACE/NAME.
                     self._planner.invalidate(ResourceRef(*source.split("/")[:3]))
             await self._plan_all()
             caught_up()
@@ -226,7 +234,10 @@ class _PlannerLoop:
             self._queue.add(ref)
 
     def _front_status_changed(self, fronts: Collection[str] | None) -> None:
-        """Queues the Gateways whose fronts have changed. A port of the nodes may concern all Gateways."""
+        """Queues the Gateways whose fronts have a new status.
+
+        A port of the nodes may concern all Gateways. None stands for all fronts.
+        """
         if fronts is None or any(front.count("/") != 2 for front in fronts):
             self._queue_gateways()
             return
@@ -238,7 +249,10 @@ class _PlannerLoop:
             self._queue.add(ref)
 
     def _rejections_changed(self, name: str) -> None:
-        """Handles a changed conflict between routes, or a changed refusal by a proxy."""
+        """Queues the objects whose status shows why a route or a certificate is not served.
+
+        That reason has changed for `name`. It is a conflict with another route, or a refusal by a proxy.
+        """
         words = name.split("/")
         if len(words) == 2:
             # It is the NAMESPACE/NAME of a TLS Secret, which any Gateway may use.
@@ -248,6 +262,7 @@ class _PlannerLoop:
 
 
 def _ref_of(kind: str, old: ApiObject | None, new: ApiObject | None) -> ResourceRef:
+    # `latest` returns the object's new state, or its last state if it was deleted.
     return ResourceRef(kind, *key_of(latest(old, new)))
 
 

@@ -1,8 +1,13 @@
-"""Reads Ansible inventories, so that `orchestra fleet` can use them as its list of hosts.
+"""Reads Ansible inventories for `orchestra fleet`, which manages a cluster on a list of hosts over SSH.
 
 It supports the INI and the YAML format, with the folders group_vars and host_vars beside the file. Groups
 with well-known names give hosts their roles: "master" (control plane) and "agent" (node). Only the variables
-in `_KEYS` are read. A `TreeNode` here is a parsed YAML value with its line number, not a Kubernetes Node.
+in `_KEYS` are read. A host's `target` is the name or address to which ssh connects.
+
+A `TreeNode` here is a parsed YAML value with its line number, not a Kubernetes Node. Its `members` are the
+entries of a mapping, and its `text` is an unquoted scalar as it was written. `mapping_entries(node, what,
+known)` returns the members after checking that the node is a mapping, with only the `known` keys if these are
+given; `what` names it in errors. `locate_errors` adds the file and the line to the errors of its block.
 """
 
 import graphlib
@@ -38,7 +43,7 @@ _ROLE_OF_GROUP = {
     **dict.fromkeys(("agent", "agents", "worker", "workers", "node"), "agent"),
 }
 # Maps each supported Ansible variable to its key in Orchestra's own inventory format. The older prefix
-# "ansible_ssh_" is read as "ansible_".
+# "ansible_ssh_" is read as "ansible_". The keys "master" and "agent" hold the flags for those roles.
 _KEYS = {
     "ansible_host": "target",
     "ansible_user": "user",
@@ -170,10 +175,11 @@ class AnsibleInventory:
         left_out = defaultdict(list)
         for host, variables, member in found:
             if host.roles or "orchestra_roles" in variables or not has_roles:
+                # `add_host` derives a key that identifies the machine, and refuses a duplicate.
                 add_host(hosts, _with_variables(host, variables), member.line)
             else:
                 left_out[", ".join(sorted(member.parents))].append(host.target)
-        return Inventory("", tuple(hosts.values()), left_out)
+        return Inventory(name="", hosts=tuple(hosts.values()), left_out=left_out)
 
     def _depths(self) -> dict[str, int]:
         """Returns how deeply each group is nested. A child group's variables override its parents'."""

@@ -63,6 +63,7 @@ def encode_review(version: str, uid: str, request: Json, obj: bytes, old: bytes)
 def decode_response(body: bytes, name: str, version: str, uid: str, *, is_mutating: bool) -> ReviewResponse:
     """Decodes the response of the webhook `name` to the review `uid`. Raises: InvalidResponse."""
     try:
+        # `large_json` is like `json`, but in a worker thread it does not hold the GIL for a whole document.
         review = large_json.loads(_check_value_count(body, "the answer").decode(errors="replace"))
     except (BadRequest, ValueError, RecursionError) as error:
         why = "it is nested too deeply" if isinstance(error, RecursionError) else error
@@ -90,7 +91,9 @@ def decode_response(body: bytes, name: str, version: str, uid: str, *, is_mutati
 def parse_patch_operations(patch: bytes, values_max: int) -> list[Any]:
     """Parses a response's JSON patch of at most `values_max` JSON values. Raises: InvalidResponse."""
     try:
-        operations, _ = load_json(_check_value_count(patch, "the patch"), "the patch", values_max)
+        operations, _duplicate_keys = load_json(
+            _check_value_count(patch, "the patch"), "the patch", values_max
+        )
         if operations is not None and not (
             isinstance(operations, list) and all(isinstance(each, dict) for each in operations)
         ):
@@ -148,7 +151,7 @@ def _refusal(name: str, given: Json) -> ApiError:
             "retryAfterSeconds": min(max(_field(details, "retryAfterSeconds", int), 0), 3600) or None,
         }
     # Inside Orchestra, every denial is Forbidden, so that no controller mistakes a webhook's 404 or 409 for a
-    # missing object or a conflict. The exception is 429, after which a drain retries.
+    # missing object or a conflict. The exception is 429, after which a node drain retries an eviction.
     error = (TooManyRequests if code == 429 else Forbidden)(message)
     # The Status with the webhook's own code and reason, for the REST API.
     error.given_status = status
