@@ -3,7 +3,10 @@
 `run.py` starts `run_control_plane`. A master that stays one process runs the control plane (scheduler,
 controllers and agents' sessions) itself. Otherwise it loads `processes/`, which moves the control plane and
 the API into child processes. With `--processes=auto`, the number of processes follows from the machine's
-resources, and the split waits until the cluster has enough nodes. See docs/processes.md.
+resources, and the split waits until the cluster has `split_nodes` nodes. See docs/processes.md.
+
+`MasterParts` holds the components of the master's process, and its `backend` has the key-value store and the
+leader election. The `LeaderRunner` takes part in that election, and runs the control plane while it has won.
 """
 
 import contextlib
@@ -97,7 +100,10 @@ async def run_control_plane(parts: MasterParts) -> None:
     # The master's current settings. They are "live" because a reload can replace them.
     settings = parts.live.value
     store = parts.backend.store
+    # `processes` is 0 for "auto". Splitting is only for the embedded store: on etcd, one adds masters.
     count = settings.processes or (1 if settings.etcd else process_count_for(machine_resources()))
+    # The engine implements the gRPC server. Only Orchestra's own, Http2Server, can pass connections to child
+    # processes. The library grpcio cannot.
     if count > 1 and not isinstance(parts.server.rpc.engine, Http2Server):
         log.warning("this master stays one process with the engine grpcio: unset ORCHESTRA_RPC_ENGINE")
         count = 1
@@ -105,7 +111,8 @@ async def run_control_plane(parts: MasterParts) -> None:
         runner = await load_runner(parts)
         await runner.run()
         return
-    # Until the cluster is large enough, this process runs the control plane under the supervisor `own`.
+    # Until the cluster is large enough, this process runs the control plane itself. It does so in a separate
+    # supervisor (a group of tasks that restart after a crash), which `Parent` stops when a child takes over.
     async with Supervisor("own-plane") as own:
         node_count, _ = await _count_nodes(store)
         is_small = node_count < settings.split_nodes

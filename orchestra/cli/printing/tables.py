@@ -30,7 +30,7 @@ class TableOptions(NamedTuple):
 
 
 def _cell(text: str) -> str:
-    """The first line of a text, with `...` in place of further lines."""
+    """The first line of a text, with `...` in place of further lines, and with terminal escapes disabled."""
     ends = [index for index in map(text.find, "\n\r\f") if index >= 0]
     if ends:
         text = text[: min(ends)] + "..."
@@ -43,6 +43,7 @@ def printer_of(kind: Kind, *, wide: bool = False) -> Strategy[Any]:
         return strategy_of(kind)
     from orchestra.cli.printing.custom import CustomPrinter
 
+    # A custom kind's columns come from its CustomResourceDefinition.
     return CustomPrinter(cast(Any, kind), wide)
 
 
@@ -53,7 +54,7 @@ class TablePrinter:
         self._kind = kind
         self._strategy = printer_of(kind, wide=options.wide)
         self._options = options
-        # The columns' widths so far, which keep later rows aligned with earlier ones.
+        # The columns' widths so far. `align` updates them, which keeps later rows aligned with earlier ones.
         self._widths: list[int] = []
         self._is_header_done = not options.headers
 
@@ -68,9 +69,11 @@ class TablePrinter:
 
     def _row(self, obj: ApiObject, now_ns: int) -> list[str]:
         options = self._options
+        # The row has the cells of `columns`, followed by those of `wide_columns`.
         cells = self._strategy.table_row(obj, now_ns)
         if options.with_kind and "NAME" in self._strategy.columns:
             index = self._strategy.columns.index("NAME")
+            # The kind is qualified with its API group, as in `deployment.apps/web`.
             cells[index] = f"{qualified_kind(self._kind)}/{cells[index]}"
         if not options.wide:
             del cells[len(self._strategy.columns) :]

@@ -1,7 +1,8 @@
 """Parses image manifests and indexes, of the OCI image specification and of Docker's schema 2.
 
-It also chooses the image of an index that a node should run. Besides the platform, that choice can depend on
-the node's Python and C library, which a `NodeTarget` describes.
+It also chooses the image of an index that a node should run. `orchestra push` can build an image without a
+base image, which runs on top of the node's own files. So besides the platform, that choice can depend on the
+node's Python and C library. A `NodeTarget` describes all three, as a node has them or an image needs them.
 """
 
 from collections.abc import Mapping
@@ -50,6 +51,7 @@ class Descriptor(NamedTuple):
         """The platform, Python and C library that the image needs; None if it names no platform."""
         if self.platform is None:
             return None
+        # `normalized` gives the canonical spelling, such as arm64 for arm64/v8.
         return NodeTarget.from_labels(self.platform.normalized(), self.annotations)
 
 
@@ -81,6 +83,7 @@ class Index(NamedTuple):
 
         Raises: FormatError.
         """
+        # The platforms whose programs run on this one, the best first: amd64 also runs 386, for example.
         for wanted in (*platform.compatible_platforms(), None):
             for each in self.manifests:
                 is_known = each.media_type in media_types.MANIFESTS + media_types.INDEXES
@@ -112,6 +115,8 @@ def parse_manifest(data: bytes, content_type: str = "") -> Manifest | Index:
 
 
 def _parse(document: dict[str, Any], content_type: str) -> Manifest | Index:
+    # `member` reads a field of a JSON object, checks its type, and gives an empty value if it is missing.
+    # `members` does so for a list, and `string_map` for a map of strings.
     if member(document, "schemaVersion", int) != 2:
         raise FormatError("its schemaVersion is not 2: push the image again with a current tool")
     is_index = "manifests" in document

@@ -1,7 +1,8 @@
 """The API strategy for ResourceClaim: its rules for writes, and how it is printed.
 
 A ResourceClaim is a request for devices, which pods refer to in spec.resourceClaims (dynamic resource
-allocation). The base class in `strategy.py` documents each attribute and hook of a strategy.
+allocation). The base class in `strategy.py` documents each attribute and hook of a strategy, and its function
+`strategy_of` finds this module's `STRATEGY` by that name.
 """
 
 from orchestra.objects.defaults import set_device_claim_defaults
@@ -33,7 +34,9 @@ class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
     Source: Kubernetes' ValidateResourceClaim and ValidateResourceClaimStatusUpdate.
     """
 
+    # A write of the `status` subresource through the REST API updates no field of the metadata.
     metadata_writable_via_status = ()
+    # The server does not maintain metadata.generation.
     has_generation = False
     columns = ("NAME", "STATE", "AGE")
     docs = DOCS
@@ -65,6 +68,7 @@ class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
             for field in ("resource", "name", "uid"):
                 if not getattr(consumer, field):
                     errors.required(f"{path}.{field}")
+            # Reports a uid that is in `seen` as a duplicate, and adds the uid to `seen`.
             errors.unique(f"{path}.uid", consumer.uid, seen)
         if status.reservedFor and not status.HasField("allocation"):
             errors.forbidden("status.reservedFor", "may not be specified when `allocated` is not set")

@@ -1,7 +1,7 @@
 """Runs a container's probes on their schedule, and sends the results to the pod's state machine.
 
-The state machine applies the thresholds. `pods/containers/runner.py` creates one `Prober` for each run (each
-start of a container).
+The state machine tracks the pod's lifecycle, and applies successThreshold and failureThreshold.
+`pods/containers/runner.py` creates one `Prober` for each run (each start of a container).
 
 Startup and readiness probes first run after initialDelaySeconds. Unlike in the kubelet, they repeat quickly
 until their first success: the interval starts at 10 ms and grows by half each time, up to periodSeconds. So a
@@ -40,7 +40,10 @@ _PERIOD_DEFAULT_S = 10
 class Prober:
     """Runs the probes of one run of a container.
 
-    send: delivers a result to the pod's state machine.
+    run: the number of that run, which each result carries.
+    handlers: executes a single probe, such as an HTTP request. An outcome is `errored` if the probe could not
+        be executed, and then counts neither as a success nor as a failure.
+    send: delivers a result to the pod's state machine. It raises MailboxClosed once that accepts no more.
     was_paused: whether the pod was frozen, in order to copy its volume, at any moment since the given time of
         the event loop. A failure during such a pause is not reported.
     """

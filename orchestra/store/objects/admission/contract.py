@@ -1,8 +1,9 @@
 """The interface of admission plugins (`Plugin`), and the write request that they see (`Request`).
 
-The write chain in `writes/chain.py` calls each plugin's `mutate` before validation, `admit` after it, and
-`after_commit` once the object is stored. The module also has the helpers that move CPU-heavy steps on large
-objects into a thread. A "pure" step is a function that does no I/O and touches no shared state.
+`writes/chain.py`, which takes each write through its steps, calls each plugin's `mutate` before validation,
+`admit` after it, and `after_commit` once the object is stored. This module also has the helpers that move
+CPU-heavy steps on large objects into a thread. A "pure" step is a function that does no I/O and touches no
+shared state.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -27,7 +28,10 @@ T = TypeVar("T")
 
 
 def weight_of(*objects: Message | None) -> int:
-    """Estimates the work on the objects, in bytes. Work above OFFLOAD_THRESHOLD_BYTES belongs in a thread."""
+    """Estimates the work on the objects, as the size in bytes of a plain text that takes equally long.
+
+    Work above OFFLOAD_THRESHOLD_BYTES belongs in a thread.
+    """
     return sum(estimate_work_bytes(each.SerializeToString()) for each in objects if each is not None)
 
 
@@ -37,7 +41,7 @@ def is_crd_or_custom(kind: Kind) -> bool:
 
 
 async def run_pure(is_long: bool, step: Callable[[], T]) -> T:
-    """Runs a pure step, in a thread if `is_long`."""
+    """Runs a pure step. If `is_long`, it runs in a thread, through the thread queue named "objects"."""
     return await compute_in_thread_if(is_long, step, "objects")
 
 
@@ -80,6 +84,7 @@ class Request(Generic[ObjectT_co]):
     # "binding", "eviction", or "allocation" for a master's internal write of allocated addresses.
     subresource: str = ""
     dry_run: bool = False
+    # Who makes the write, whether it is validated exactly as in Kubernetes (`strict`), and where warnings go.
     write_options: WriteOptions = DEFAULT_OPTIONS
     # None unless this is a delete with options.
     delete_options: meta.DeleteOptions | None = None
@@ -91,10 +96,12 @@ class Request(Generic[ObjectT_co]):
     # Whether the write removes the object from the store. A delete may only mark the object as terminating,
     # and an update removes it if it drops the last finalizer. The value is valid from `Plugin.admit` on.
     removes: bool = False
-    # Comparisons that the transaction checks, so that admission never acts on outdated cached objects. The
-    # key is the store key (or key prefix) that was looked up. `LookupCache` adds most of the entries.
+    # Conditions that the transaction checks, like etcd's Compare, so that admission never acts on outdated
+    # cached objects. The key is the store key (or key prefix) that was looked up. `LookupCache`, through
+    # which plugins read other objects, adds most of the entries.
     preconditions: dict[bytes, Sequence[Compare]] = field(default_factory=dict)
-    # Whether webhooks and policies have already run, on this request or on its Binding or Eviction.
+    # Whether admission webhooks and admission policies are skipped, usually because they have already run,
+    # on this request or on its Binding or Eviction.
     is_reviewed: bool = False
     # Whether a plugin or a webhook may have changed the object.
     is_mutated: bool = False
@@ -138,7 +145,7 @@ class Request(Generic[ObjectT_co]):
         set_defaults(self.obj)
 
     def forbidden(self, why: str, *causes: Violation) -> Forbidden:
-        """Returns a Forbidden error for this write."""
+        """Returns a Forbidden error for this write. Each of the `causes` is an error in one field."""
         error = forbidden(self.kind.resource, self.name, why)
         error.violations = causes
         return error

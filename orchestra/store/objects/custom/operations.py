@@ -1,15 +1,16 @@
 """The write requests that create and update custom objects.
 
 `writing.py` builds them, and `writes/chain.py` calls their methods. An object goes through defaulting,
-admission and validation in the version of the request (`form`), and is converted to the storage version in
-`commit`.
+admission and validation in the CRD version of the request (`form`), and is converted to the storage version
+in `commit`. The `converter` does that, if necessary through the CRD's conversion webhook.
 
 A custom object has typed metadata, and keeps all its other fields as JSON in `content`. To "settle" the
 content is to prune it and set its defaults by the version's schema. `schemaHash` names the schema by which it
 was settled, or is 0. A "strict" write gets exactly Kubernetes' behaviour.
 
 The base classes supply `obj` (the object to store), `old` (the object before an update), and `removes`
-(whether the write deletes the object, because it drops the last finalizer).
+(whether the write deletes the object, because it drops the last finalizer). After the mutating admission,
+`prepare` turns `obj` into its final form, and returns False if the write would change nothing.
 """
 
 from collections.abc import Callable
@@ -75,7 +76,8 @@ class _CustomWrite(WriteRequest[CustomObject]):
         self._drop_repeated_owners()
         if obj.content == self._settled:
             return
-        # `normalize` settles the content, and returns the problems that it has found.
+        # `normalize` settles the content, and returns the problems that it has found. The reason UNKNOWN
+        # means a field that the schema does not have.
         for each in self.form.normalize(obj):
             if each.reason != UNKNOWN:
                 raise BadRequest(f'{self.form.singular} "{self.name}": {each.violation()}')
@@ -93,6 +95,7 @@ class _CustomWrite(WriteRequest[CustomObject]):
             return []
         warnings: list[str] = []
         is_status = self.subresource == "status"
+        # Validates the object by the rules of its CRD version.
         found = rules.violations(self.form, self.obj, self.old, status_only=is_status, warnings=warnings)
         for each in warnings:
             self.write_options.warn(each)
@@ -102,7 +105,11 @@ class _CustomWrite(WriteRequest[CustomObject]):
         return rules.finalizer_warnings(self.obj, self.old)
 
     async def commit(self, committer: Committer, kv: KeyValue | None) -> Written | WriteConflict:
-        """Commits the object in the storage version, and returns it as a read would."""
+        """Commits the object in the storage version, and returns it as a read would.
+
+        `kv` is the store's entry that is replaced, or None for a create. The `committer` runs the
+        transaction. A `WriteConflict` means that the attempt must be repeated.
+        """
         if self.is_verbatim or self.removes:
             return await committer.commit(self, kv)
         as_read = await self._convert()
@@ -123,6 +130,7 @@ class _CustomWrite(WriteRequest[CustomObject]):
         obj = self.obj
         obj.schemaHash = self.form.schema_hash if obj.content == self._settled else 0
         [obj] = await self.converter.converted([obj], storage)
+        # `is_slow_to_load` means that the version has a large schema that is not compiled yet.
         is_long = estimate_work_bytes(obj.content) > OFFLOAD_THRESHOLD_BYTES or storage.is_slow_to_load
         as_read: CustomObject = await run_pure(is_long and not obj.schemaHash, lambda: storage.read(obj))
         # Defaults that the write has not set, such as those of a new object's status, are not stored.
@@ -178,6 +186,8 @@ class CustomUpdate(_CustomWrite, UpdateWrite[CustomObject]):
         wanted = self.obj
         old = self.old
         if self.write_options.strict:
+            # Rejects changes to metadata that only the server may make. `_strategy_subresource` is the
+            # subresource, except that "scale" becomes "", an update of the object itself.
             strict.check_update(wanted, old, self._strategy_subresource)
         if self.subresource == "status":
             given = wanted.metadata
