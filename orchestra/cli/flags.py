@@ -277,6 +277,7 @@ def split_verb(flags: Sequence[Flag], arguments: Sequence[str]) -> tuple[str, li
 
 
 VERBOSITY = Flag("v", "Print more: the cause of errors; -v=2 also logs requests.", "v", type="level")
+# Every command takes these. A context is an entry of the configuration file, as in a kubeconfig.
 GLOBAL_FLAGS: tuple[Flag, ...] = (
     Flag(
         "server",
@@ -333,7 +334,8 @@ VALIDATE = Flag(
     default="strict",
     implied_value="strict",
 )
-# For the long-running processes: masters (control plane servers), and agents (the equivalent of kubelets).
+# The next four flags are for the long-running processes: masters (control plane servers), and agents (the
+# equivalent of kubelets).
 IMAGES = Flag(
     "images",
     "ignore: containers run their command from the node's files even if they name an image.",
@@ -355,7 +357,8 @@ NETWORK = Flag(
 METRICS_LISTEN = Flag(
     "metrics-listen", "Where Prometheus reads /metrics (HOST:PORT; without it, it is not served)."
 )
-# For `orchestra master`, and for `orchestra up`, which runs a whole cluster on this machine.
+# The remaining flags are for `orchestra master`, and for `orchestra up`, which runs a whole cluster on this
+# machine.
 NODE_LEASE = Flag(
     "node-lease",
     "How long a node may have no contact with a master before it stops the pods that must not run twice. "

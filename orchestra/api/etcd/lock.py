@@ -22,7 +22,10 @@ from orchestra.store.mvcc.model import DeleteRange, Put, Range, Txn
 
 
 class LockService:
-    """Implements the Lock service. Its methods raise EtcdError and the store's errors."""
+    """Implements the Lock service. Its methods raise EtcdError and the store's errors.
+
+    `backend` is the local member of the Raft group, whose `store` has the keys and leases.
+    """
 
     def __init__(self, backend: Backend, headers: HeaderFactory, rng: RandomBits) -> None:
         self._rng = rng
@@ -35,13 +38,16 @@ class LockService:
         Raises: EtcdError if the caller's lease expired while it waited.
         Source: Mutex.Lock of etcd 3.5. In that case, earlier versions granted the lock to two callers.
         """
+        # A request without a lease is granted a new one, with a random id.
         lease = await ensure_lease(self._store, request.lease, self._rng)
         prefix = request.name + b"/"
         key = prefix + format(lease, "x").encode()
         read_owner = oldest_key_range(prefix)
+        # As in etcd, the store's refusals reach the client with the gRPC code UNKNOWN.
         with as_unknown_errors():
             # Create the caller's key if it does not exist (its create revision is 0), or else read it. Both
-            # branches also read the owner.
+            # branches also read the owner. `range_result_at` below picks the result of one of these two
+            # operations by its index.
             result = await self._store.txn(
                 Txn((created_at(key, 0),), (Put(key, b"", lease), read_owner), (Range(key), read_owner))
             )
@@ -58,6 +64,7 @@ class LockService:
                 if not found.kvs or found.kvs[0].create_revision != own_revision:
                     raise EtcdError(SESSION_EXPIRED)
             except BaseException:
+                # Leave the queue: delete the caller's key, unless it has been created again meanwhile.
                 await clean_up(self._store, DeleteRange(key), guards=(created_at(key, own_revision),))
                 raise
         return pb.LockResponse(header=self._headers.at_revision(revision), key=key)

@@ -55,7 +55,10 @@ class Rng(Protocol):
 
 
 class WatchService:
-    """Implements the Watch service. All its streams share one cache of encoded events."""
+    """Implements the Watch service. All its streams share one cache of encoded events.
+
+    `backend` is the local member of the Raft group, whose `store` has the keys and their history.
+    """
 
     def __init__(
         self,
@@ -95,11 +98,12 @@ class _Watch:
         "wants_progress",
     )
 
-    # The watch's position in the store's history. `_WatchStream._create` sets it.
+    # The watch's position in the store's history. `_WatchStream._create` sets it. Its `take` returns the next
+    # batch of events, and its `pending` is true while there may be another.
     history: HistoryWatch
 
     def __init__(self, id: int, request: pb.WatchCreateRequest, release: Callable[[], None]) -> None:
-        # Returns the watch's slot in the caller's limit of streams.
+        # Each client may have only so many watches and streams open. This takes the watch off that count.
         self.release = release
         self.id = id
         # The encoded field WatchResponse.watch_id. Protobuf omits a field whose value is 0.
@@ -143,7 +147,7 @@ class _WatchStream:
         context: Context,
         progress_seconds: float,
     ) -> None:
-        # Its `notified_revision` is the newest revision of which it has notified watches.
+        # The store's `notified_revision` is the newest revision of which it has notified watches.
         self._store = backend.store
         self._headers = headers
         self._encoder = encoder
@@ -213,9 +217,10 @@ class _WatchStream:
     async def _create(self, request: pb.WatchCreateRequest) -> None:
         key = request.key or _FROM_KEY
         reason = ""
-        # Normally 0. If the watch starts before its namespace was created, and the caller must not see the
-        # objects of an earlier namespace with that name, it is the revision of the namespace's creation. The
-        # client is then told that older revisions are compacted.
+        # Normally 0. The keys may be those of a Kubernetes namespace's objects. If the watch starts before
+        # that namespace was created, and the caller must not see the objects of an earlier namespace with
+        # that name, this is the revision of the namespace's creation. The client is then told that older
+        # revisions are compacted.
         first_readable = 0
         if request.range_end not in (b"", _FROM_KEY) and key >= request.range_end:
             reason = WATCH_RANGE_EMPTY
@@ -223,7 +228,8 @@ class _WatchStream:
             reason = WATCH_DUPLICATE_ID
         else:
             try:
-                # The RBAC permission that the caller needs for these keys.
+                # The RBAC permission that the caller needs for these keys. CALLER is a context variable with
+                # the authenticated client of this call.
                 right = right_to("watch", key, request.range_end)
                 await CALLER.get().require(right)
                 first_readable = await first_readable_revision(self._store, right, request.start_revision)
@@ -253,11 +259,11 @@ class _WatchStream:
             return
         start = request.start_revision
         # In etcd, the start revision -1 equals the compact revision of a store that was never compacted, and
-        # such a watch starts at the next revision.
+        # such a watch starts at the next revision. `machine` is the store's MVCC state machine.
         if start == NEVER_COMPACTED and not self._store.machine.compact_revision:
             start = 0
         # Always ask for prev_kv, so that all watches share the store's batches. The encoder omits it for the
-        # watches that do not want it.
+        # watches that do not want it. The store calls `ready` when the watch has a batch to take.
         watch.history = self._store.watch(
             key,
             request.range_end,
@@ -320,6 +326,8 @@ class _WatchStream:
     async def _send_events(self, watch: _Watch, revision: int, events: "list[Event]") -> None:
         watch.is_quiet = False
         watch.is_progress_due = False
+        # A chunk has the encoded events for one response, and the revision of the last of them. With
+        # `within_revision`, a chunk may end between two events of one revision.
         for chunk in self._encoder.encode_batch(
             events, watch.prev_kv, within_revision=watch.allows_fragments
         ):

@@ -96,7 +96,7 @@ _SYSTEM_ACCOUNTS: Final[Json] = {
 _COMPONENTS: Final = ("kube-controller-manager", "kube-scheduler")
 _LEASES: Final = ("coordination.k8s.io", "leases")
 
-LEVELS: Final = {
+DEFAULT_PRIORITY_LEVELS: Final = {
     each.metadata.name: each
     for each in (
         _level(EXEMPT, type="Exempt", exempt={"nominalConcurrencyShares": 0, "lendablePercent": 0}),
@@ -109,7 +109,7 @@ LEVELS: Final = {
         _limited("global-default", 20, 50, 128),
     )
 }
-SCHEMAS: Final = {
+DEFAULT_FLOW_SCHEMAS: Final = {
     each.metadata.name: each
     for each in (
         _schema(EXEMPT, EXEMPT, 1, "", _groups("masters")),

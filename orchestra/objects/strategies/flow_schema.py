@@ -6,6 +6,8 @@ A FlowSchema assigns API requests to a priority level (API Priority and Fairness
 `errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
 Syntax checks return an error message, or None if the text is valid. `check_wildcard_list` rejects a list that
 is empty or that has `*` beside other items, and returns whether the list has specific items to validate.
+`check_supported` and `check_not_empty` return whether the value has passed. `with_paths` yields each item of
+a list together with its field path.
 """
 
 from collections.abc import Sequence
@@ -13,7 +15,7 @@ from typing import Any
 
 from orchestra.objects import names
 from orchestra.objects.docs.flow_control import FLOW_CONTROL_DOCS
-from orchestra.objects.policies.flow_defaults import MANDATORY, SCHEMAS
+from orchestra.objects.policies.flow_defaults import DEFAULT_FLOW_SCHEMAS, MANDATORY
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.field_checks import (
@@ -35,6 +37,7 @@ _SUBJECT_FIELDS = {"Group": "group", "ServiceAccount": "serviceAccount", "User":
 class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
     """The strategy for FlowSchemas."""
 
+    # A write of the `status` subresource through the REST API updates no field of the metadata.
     metadata_writable_via_status = ()
     columns = ("NAME", "PRIORITYLEVEL", "MATCHINGPRECEDENCE", "DISTINGUISHERMETHOD", "AGE", "MISSINGPL")
     docs = FLOW_CONTROL_DOCS
@@ -70,8 +73,9 @@ class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
         for path, rule in with_paths("spec.rules", spec.rules):
             _validate_rule(errors, rule, path)
         name = obj.metadata.name
-        # The mandatory FlowSchemas, `exempt` and `catch-all`, must keep their built-in spec.
-        if name in MANDATORY and not same(spec, SCHEMAS[name].spec):
+        # The mandatory FlowSchemas, `exempt` and `catch-all`, must keep their built-in spec. `same` compares
+        # as Kubernetes does, for which most zero values equal an unset field.
+        if name in MANDATORY and not same(spec, DEFAULT_FLOW_SCHEMAS[name].spec):
             errors.invalid("spec", spec, f"spec of '{name}' must equal the fixed value")
 
     def validate_status_update(

@@ -9,7 +9,7 @@ from typing import Any
 
 from orchestra.objects.defaults import set_if_absent
 from orchestra.objects.docs.flow_control import FLOW_CONTROL_DOCS
-from orchestra.objects.policies.flow_defaults import CATCH_ALL, LEVELS
+from orchestra.objects.policies.flow_defaults import CATCH_ALL, DEFAULT_PRIORITY_LEVELS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.field_checks import (
@@ -56,7 +56,7 @@ class PriorityLevelStrategy(Strategy[Level]):
         if (obj.metadata.name == "exempt") != (spec.type == "Exempt"):
             errors.invalid("spec.type", spec.type, "must be 'Exempt' if and only if `name` is 'exempt'")
         # LEVELS has the built-in priority levels. `same` compares two messages as Kubernetes would.
-        if obj.metadata.name == CATCH_ALL and not same(spec, LEVELS[CATCH_ALL].spec):
+        if obj.metadata.name == CATCH_ALL and not same(spec, DEFAULT_PRIORITY_LEVELS[CATCH_ALL].spec):
             errors.invalid("spec", spec, f"spec of '{CATCH_ALL}' must equal the fixed value")
         if not check_supported(errors, "spec.type", spec.type, ("Exempt", "Limited")):
             return

@@ -8,7 +8,7 @@ import pytest
 from orchestra.base.errors import Invalid
 from orchestra.objects.codec import to_manifest
 from orchestra.objects.kinds import CONFIG_MAP
-from orchestra.objects.policies.flow_defaults import LEVELS, SCHEMAS
+from orchestra.objects.policies.flow_defaults import DEFAULT_FLOW_SCHEMAS, DEFAULT_PRIORITY_LEVELS
 from tests.integration.access.secure_master import secure_master
 from tests.integration.access.test_rest import DEFAULT, Rest, administrator
 from tests.unit.store.objects.admission.test_policies import config, enforce, made, policy
@@ -20,7 +20,10 @@ POLICIES = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolic"
 
 
 async def test_a_level_names_itself_and_rejects_in_both_apis(tmp_path):
-    schema, level = copy.deepcopy(SCHEMAS["global-default"]), copy.deepcopy(LEVELS["catch-all"])
+    schema, level = (
+        copy.deepcopy(DEFAULT_FLOW_SCHEMAS["global-default"]),
+        copy.deepcopy(DEFAULT_PRIORITY_LEVELS["catch-all"]),
+    )
     for each in (schema, level):
         each.metadata.Clear()
         each.metadata.name = schema.spec.priorityLevelConfiguration.name = "jail"

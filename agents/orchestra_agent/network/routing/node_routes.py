@@ -2,11 +2,13 @@
 
 `NodeNetwork` calls `NodeRoutes.sync` when the cluster's topology changes, and runs the four background tasks
 at the end of this file. A sync repairs the node's own devices (`device_repair.py`), and then writes the
-routes to the pod CIDRs of other nodes (`peers.py`). The path checks (`paths/checks.py`) probe these routes,
-and can override a route so that it uses the VXLAN tunnel or a smaller MTU.
+routes to the pod CIDRs of other nodes (`peers.py`). A *path* leads to one such CIDR, directly or through a
+VXLAN tunnel. The path checks (`paths/checks.py`) send ICMP probes along the paths, and can override a route
+so that it uses the tunnel or a smaller MTU.
 
 The layout is the node's address ranges and device names. A rootless agent runs as an ordinary user, and has
 its pod network in a separate network namespace, which slirp4netns connects to the machine's network.
+`netns.in_pod_network` and `netns.pod_network_socket` enter that namespace if there is one.
 """
 
 import asyncio
@@ -47,6 +49,8 @@ _RETRY_SECONDS: Final = 5.0
 class NodeRoutes:
     """Maintains the routes to other nodes, and runs the checks of those paths.
 
+    `peers` writes the routes. `topology` has the address ranges of the cluster and of all nodes, as a master
+    has sent them. `pods` manages the network devices of this node's pods, and its Service rules.
     `layout_lock` is held while the layout changes. `is_connected` returns whether the agent is connected to
     the control plane, so that the topology is current. `on_change` is called when `state`, `faults` or
     `send_only_nodes` may have changed.
@@ -85,7 +89,7 @@ class NodeRoutes:
 
     @property
     def faults(self) -> list[PathFault]:
-        """The faults on the paths from this node to other nodes."""
+        """The faults on the paths from this node to other nodes, such as packet loss or a blocked tunnel."""
         return self._checks.faults() if self._checks is not None else []
 
     @property
@@ -120,6 +124,7 @@ class NodeRoutes:
                 # For example, a device was deleted during the sync.
                 self.state = replace(self.state, error=f"routes cannot be set ({error.strerror or error})")
                 return
+            # New pods get an MTU that fits all paths, and a pod whose device is missing gets a new one.
             self._pods.mtu = self.state.mtu
             await self._pods.reconnect(layout, device_names)
         self._update_checks(layout if self.state.paths else None)
@@ -131,8 +136,8 @@ class NodeRoutes:
         if netns.pod_network.tunnel_source is None:
             # The node has no address from which to send tunnelled packets.
             return []
-        # Nodes on this machine need no routes. They are left out here, because inside the separate namespace
-        # their addresses cannot be told from those of other machines.
+        # Nodes on this machine, which has their addresses assigned, need no routes. They are left out here,
+        # because inside the separate namespace their addresses cannot be told from those of other machines.
         return [node for node in nodes if not is_assigned(node.address)]
 
     @netns.in_pod_network
@@ -190,6 +195,7 @@ class NodeRoutes:
             netlink.ROUTE,
             rtnetlink.ALL_CHANGES,
             self._on_notification,
+            # A socket filter that drops the frequent notifications about what ARP and NDP have learned.
             rtnetlink.SKIP_LEARNED_NEIGHBOURS,
             make_socket=netns.pod_network_socket,
         ):
@@ -206,6 +212,7 @@ class NodeRoutes:
                 await self._pods.wait_for_starts()
 
     def _on_notification(self, message: bytes) -> None:
+        # A master on this machine may renew its virtual IP address twice a second, which changes no route.
         if rtnetlink.is_about_virtual_ip(message):
             return
         # Changes of neighbours matter only on this node's own devices. All other changes always matter.
@@ -235,6 +242,8 @@ class NodeRoutes:
         from orchestra_agent.network.routing.paths.sockets import ProbeSockets
 
         with contextlib.ExitStack() as stack:
+            # The prober sends the probes through its `transport`, and handles replies and other nodes'
+            # probes.
             prober = checks.prober
             try:
                 prober.transport = stack.enter_context(ProbeSockets(layout, prober.on_reply, prober.on_probe))
@@ -249,6 +258,7 @@ class NodeRoutes:
         while await self._check_results_changed.wait():
             self._check_results_changed.clear()
             if self._checks is not None:
+                # Endpoints on these nodes get no new connections, as long as their Service has others.
                 self._pods.rules.set_unreachable_nodes(self._checks.unresponsive_nodes())
                 if self._checks.overrides != self.state.overrides:
                     self._sync_needed.set()

@@ -26,7 +26,7 @@ from orchestra.control.controllers.policy.plans.flow_control import (
 )
 from orchestra.objects.kinds import FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION
 from orchestra.objects.kinds.families import ObjectWithSpec
-from orchestra.objects.policies.flow_defaults import LEVELS, SCHEMAS
+from orchestra.objects.policies.flow_defaults import DEFAULT_FLOW_SCHEMAS, DEFAULT_PRIORITY_LEVELS
 from orchestra.store.informer import Informer
 
 # The only queue key. There are few such objects, and a change of a level can affect any schema.
@@ -56,7 +56,7 @@ class FlowControlReconciler:
     async def reconcile(self, key: str) -> ReconcileResult:
         """Reconciles the levels before the schemas, so that no default schema refers to a missing level."""
         levels, schemas = self.informers
-        for cache, defaults in ((levels, LEVELS), (schemas, SCHEMAS)):
+        for cache, defaults in ((levels, DEFAULT_PRIORITY_LEVELS), (schemas, DEFAULT_FLOW_SCHEMAS)):
             await self._writes.wait_until_cached(_ALL, *self.informers)
             names = sorted({*defaults, *(each.metadata.name for each in cache.list())})
             await run_in_batches(partial(self._reconcile_object, cache, defaults, name) for name in names)

@@ -1,10 +1,14 @@
-"""Runs the scheduler's capacity filters (resources and host ports) for SchedulingCycle, and caches results.
+"""Runs the scheduler's capacity filters (resources and host ports), and caches their results.
 
-A node has "room" for a pod if it passes these filters. A "shape" has the fields of a pod that affect
-scheduling, and a pod's "size" is its requests and host ports. A NodeSet is a bitmask of node numbers. The
-caches catch up from two logs of the ClusterView: `changes` has every node that changed or gained or lost a
-pod, and `openings` has only the changes that may have made room. A log's `changed_since` returns None if all
-nodes have to be treated as changed.
+`SchedulingCycle`, which chooses the node for a pod, calls it. A node has "room" for a pod if it passes these
+filters. A "shape" has the fields of a pod that affect scheduling, and a pod's "size" is its requests and host
+ports.
+
+The ClusterView is the scheduler's model of all nodes and their pods. Its `node_index` numbers the nodes. A
+NodeSet is a bitmask of these numbers, and `node.bit` is the set of only that node. The caches catch up from
+two logs of the view: `changes` has every node that changed or gained or lost a pod, and `openings` has only
+the changes that may have made room. A log's `position` is its current end. Its `changed_since` returns the
+numbers of the nodes logged after a position, or None if all nodes have to be treated as changed.
 
 The "work budget" counts work in units of about a microsecond. When it runs out, `spend` raises
 DecisionPaused, so that the scheduler can yield to the event loop and resume later.
@@ -36,7 +40,7 @@ def shortages(shape: PodShape, node: NodeView) -> list[str]:
 class NodeReasons:
     """Caches a function that returns a node's rejection reasons, and reevaluates only changed nodes.
 
-    Unlike in `NumberedNodes.partition`, the reasons may depend on a node's pods, and a node may have several.
+    The reasons may depend on a node's pods, and a node may have several.
     """
 
     __slots__ = ("_evaluate", "_nodes", "_position", "_unevaluated", "_units", "_view")

@@ -23,7 +23,12 @@ from orchestra.objects.kinds import (
     ApiObject,
     ObjectT,
 )
-from orchestra.objects.policies.flow_defaults import EXEMPT, LEVELS, MANDATORY, SCHEMAS
+from orchestra.objects.policies.flow_defaults import (
+    DEFAULT_FLOW_SCHEMAS,
+    DEFAULT_PRIORITY_LEVELS,
+    EXEMPT,
+    MANDATORY,
+)
 from orchestra.security.auth.flows.fair_queuing import (
     IDLE_SECONDS,
     WAIT_SECONDS_MAX,
@@ -93,12 +98,12 @@ class FlowControl:
         self._classifier = None
 
     def _configure(self) -> FlowClassifier:
-        schemas = SCHEMAS
-        levels = LEVELS
+        schemas = DEFAULT_FLOW_SCHEMAS
+        levels = DEFAULT_PRIORITY_LEVELS
         # An informer is true if it has at least one object.
         if self._caches and all(self._caches):
-            schemas = _with_mandatory(self._caches[0], SCHEMAS)
-            levels = _with_mandatory(self._caches[1], LEVELS)
+            schemas = _with_mandatory(self._caches[0], DEFAULT_FLOW_SCHEMAS)
+            levels = _with_mandatory(self._caches[1], DEFAULT_PRIORITY_LEVELS)
         self._seats.configure(levels.values())
         self._classifier = FlowClassifier(schemas.values(), levels)
         return self._classifier

@@ -14,7 +14,7 @@ from orchestra.store.raft.model import Message
 
 @dataclass(frozen=True, slots=True)
 class Propose:
-    """Commands that a follower forwards to the leader, to be appended to the log."""
+    """Commands (encoded writes to the store) that a follower forwards to the leader, for the Raft log."""
 
     frm: int
     to: int
@@ -49,7 +49,11 @@ class ProposeRefused:
 
 @dataclass(frozen=True, slots=True)
 class LeaderRequest:
-    """A request that only the leader can answer, such as a lease renewal. `LeaderClient` sends it."""
+    """A request that only the leader can answer. `LeaderClient` sends it.
+
+    It renews or inspects one of the store's leases (as in etcd), changes the group's members, or transfers
+    the leadership.
+    """
 
     frm: int
     to: int
@@ -103,6 +107,7 @@ class Busy:
     term: int
 
 
+# Everything that members send to each other. `Message` stands for the messages of Raft itself.
 PeerMessage = (
     Message | Propose | ProposeRefused | LeaderRequest | LeaderResponse | LatencyProbe | LatencyEcho | Busy
 )

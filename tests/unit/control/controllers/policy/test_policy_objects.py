@@ -7,7 +7,11 @@ import pytest
 from orchestra.base.errors import Invalid
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.objects.kinds import FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION, VALIDATING_ADMISSION_POLICY
-from orchestra.objects.policies.flow_defaults import AUTO_UPDATE, LEVELS, SCHEMAS
+from orchestra.objects.policies.flow_defaults import (
+    AUTO_UPDATE,
+    DEFAULT_FLOW_SCHEMAS,
+    DEFAULT_PRIORITY_LEVELS,
+)
 from tests.unit.store.objects.admission.test_policies import policy
 
 
@@ -24,7 +28,7 @@ async def schemas(world):
 async def test_the_defaults_come_back_unless_a_user_owns_them(world):
     found = await schemas(world)
     assert {name: each.status.conditions[0].reason for name, each in found.items()} == dict.fromkeys(
-        SCHEMAS, "Found"
+        DEFAULT_FLOW_SCHEMAS, "Found"
     )
     changed = {name: copy.deepcopy(found[name]) for name in ("probes", "system-nodes", "catch-all")}
     for each in changed.values():
@@ -42,11 +46,14 @@ async def test_the_defaults_come_back_unless_a_user_owns_them(world):
         500,
         1,
     ]
-    assert len((await world.objects.list(PRIORITY_LEVEL_CONFIGURATION)).items) == len(LEVELS)
+    assert len((await world.objects.list(PRIORITY_LEVEL_CONFIGURATION)).items) == len(DEFAULT_PRIORITY_LEVELS)
 
 
 async def test_a_schema_dangles_while_its_level_is_missing(world):
-    schema, level, former = map(copy.deepcopy, (SCHEMAS["probes"], LEVELS["system"], SCHEMAS["probes"]))
+    schema, level, former = map(
+        copy.deepcopy,
+        (DEFAULT_FLOW_SCHEMAS["probes"], DEFAULT_PRIORITY_LEVELS["system"], DEFAULT_FLOW_SCHEMAS["probes"]),
+    )
     schema.metadata.name = schema.spec.priorityLevelConfiguration.name = level.metadata.name = "own"
     schema.metadata.ClearField("annotations")
     level.metadata.ClearField("annotations")

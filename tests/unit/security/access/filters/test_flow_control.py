@@ -13,7 +13,7 @@ import pytest
 from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT
 from orchestra.base.errors import TooManyRequests
 from orchestra.objects.kinds import FLOW_SCHEMA
-from orchestra.objects.policies.flow_defaults import LEVELS, SCHEMAS
+from orchestra.objects.policies.flow_defaults import DEFAULT_FLOW_SCHEMAS, DEFAULT_PRIORITY_LEVELS
 from orchestra.pb import flowcontrol
 from orchestra.security.access.filters import flow_control
 from orchestra.security.auth.flows.fair_queuing import LIGHT_SEATS
@@ -35,9 +35,9 @@ class Cache(list):
 
 def control(*more):
     """Flow control with the default objects, and with a level and a schema for each (user, limited)."""
-    schemas, levels = Cache(SCHEMAS.values()), Cache(LEVELS.values())
+    schemas, levels = Cache(DEFAULT_FLOW_SCHEMAS.values()), Cache(DEFAULT_PRIORITY_LEVELS.values())
     for user, limited in more:
-        schema = copy.deepcopy(SCHEMAS["global-default"])
+        schema = copy.deepcopy(DEFAULT_FLOW_SCHEMAS["global-default"])
         schema.metadata.name = schema.spec.priorityLevelConfiguration.name = user.name
         schema.spec.matchingPrecedence = 50
         del schema.spec.rules[0].subjects[:]
