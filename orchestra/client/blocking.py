@@ -1,8 +1,12 @@
 """A blocking subset of `Client`: `get`, `list`, `kinds` and a simple `exec`, without asyncio.
 
-Importing asyncio is slow, so the command line first tries short commands such as `orchestra get pods` with a
-`BlockingReader`. It handles only the simple case, and the command falls back to `Client` for everything else.
-A master is an API server of the cluster.
+`Client` is Orchestra's full, asynchronous gRPC client. Importing asyncio is slow, so the command line first
+tries short commands such as `orchestra get pods` with a `BlockingReader`. It handles only the simple case,
+and the command falls back to `Client` for everything else.
+
+A master is an API server of the cluster. In the gRPC metadata of a response, it sends warnings for the user
+under the key WARNING, and its clock's time under MASTER_TIME. A kind is given as a `Kind` or as a resource
+name.
 """
 
 import time
@@ -27,7 +31,7 @@ _Response = TypeVar("_Response", bound=Message)
 
 
 class Page(NamedTuple, Generic[ObjectT_co]):
-    """A list result, with those fields of `ObjectList` that the command line uses."""
+    """A list result, with those fields of `Client.list`'s result that the command line uses."""
 
     items: Sequence[ObjectT_co]
     revision: int
@@ -160,6 +164,7 @@ class BlockingReader:
         for address in self._target.split(","):
             try:
                 tls = self._credentials.tls(address.strip())
+                # With `has_others`, the channel gives up sooner on a master that does not respond.
                 return BlockingChannel(address.strip(), tls, has_others="," in self._target)
             except ConnectionRefusedError:
                 continue
@@ -186,4 +191,5 @@ def _decode(kind: Kind | str, encoded: api.EncodedObject) -> Any:
     from orchestra.client.custom_forms import from_message
     from orchestra.pb.api_v1_custom_pb2 import CustomObject
 
+    # This returns an object for a custom `Kind`, and a manifest (a dictionary) for a resource name.
     return from_message(CustomObject.FromString(field.data), kind)

@@ -103,6 +103,7 @@ def build_service(
             elif len(wanted) > 1:
                 service_port.name = f"port-{number}"
             target_port = parse_port_number(target) if target.isdecimal() else target
+            # `intstr.of` builds an IntOrString.
             service_port.targetPort.CopyFrom(intstr.of(target_port or port))
     return service
 
@@ -130,15 +131,17 @@ def _service_from_flags(
         if value:
             setattr(service.spec, field, value)
     service.spec.externalIPs.extend(options.external_ip)
+    # Applies the patch of --overrides, if there is one.
     return apply_overrides(session, service)
 
 
 async def _find_objects(session: Session) -> "list[ObjectWithSpec]":
+    """Fetches the objects that the arguments or -f name. Fails if any of them cannot be fetched."""
     found = await find(session)
     found.raise_failures()
     if not found.objects:
         raise UsageError("no objects passed to expose")
-    # The kinds that have no spec are rejected later, as all that cannot be exposed.
+    # An object without a spec is rejected later, like every other kind that cannot be exposed.
     return cast("list[ObjectWithSpec]", found.objects)
 
 
@@ -157,6 +160,7 @@ async def _expose(session: Session) -> int:
         if not changes.is_client_dry_run:
             service = await session.client.create(service, dry_run=changes.is_server_dry_run)
         changes.report(service, "exposed")
+    # Prints the created objects if -o asks for them.
     changes.finish()
     return 0
 

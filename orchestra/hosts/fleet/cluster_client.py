@@ -1,8 +1,12 @@
 """Queries and changes a cluster for `orchestra fleet`, by running `orchestra` on a master's host over SSH.
 
-So the fleet commands need nothing but SSH: no cluster credentials, and no route to the API server, which may
-be behind a jump host. A "master" runs the control plane, and is a member of the cluster's Raft group. An
-"agent" runs a node. A host's master and its node have the same name.
+The fleet commands install and manage a cluster on a list of hosts, the "inventory". They need nothing but
+SSH: no cluster credentials, and no route to the API server, which may be behind a jump host.
+
+A "master" runs the control plane, and is a member of the cluster's Raft group. The "leader" is the master
+that leads that group. An "agent" runs a node. A host's master and its node have the same name. The parameter
+`role` is MASTER or AGENT, whereas a ListedMaster's `role` is its role in Raft, such as "leader" or "learner".
+A ListedMaster is one row of `orchestra member list`.
 
 Each wait passes a function `why_not` to `poll_until_ok`. It returns what is still wrong, or "" to end the
 wait.
@@ -65,7 +69,7 @@ class SshClusterClient:
         self._slots = asyncio.Semaphore(_COMMANDS_AT_ONCE)
 
     def master_hosts(self) -> list[RemoteHost]:
-        """Returns the hosts whose master has joined, in the order in which to try them."""
+        """Returns the hosts whose master has joined the cluster, in the order in which to try them."""
         found = [each for each in self._remotes if each.installed.has_joined(MASTER)]
         # `failure` is set for a host that the running fleet command has given up on.
         return sorted(found, key=lambda each: (each is not self._preferred, bool(each.failure)))
@@ -80,7 +84,8 @@ class SshClusterClient:
                 except Unreachable as error:
                     why = f"{master.display_name}: {error}"
                 except CommandFailed:
-                    # If this master runs, the error is the cluster's answer, which any host would repeat.
+                    # If this master runs (has a pid), the error is the cluster's answer, which any host would
+                    # repeat.
                     if await master.pid(MASTER):
                         raise
                     why = f"the master of {master.display_name} does not run: `orchestra fleet up` starts it"
@@ -93,6 +98,7 @@ class SshClusterClient:
         """Returns the objects of a kind that `orchestra get` lists, given its further arguments."""
         items = json.loads(await self.run("get", kind.plural, *arguments, "-o", "json"))["items"]
         decoded = (from_manifest(item, strict=False) for item in items)
+        # `kind.message` is the protobuf class of the kind's objects.
         return [obj for obj, _violations in decoded if isinstance(obj, kind.message)]
 
     async def get_nodes(self) -> "dict[str, core.Node]":

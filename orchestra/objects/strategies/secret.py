@@ -2,8 +2,6 @@
 
 A Secret holds passwords, keys or certificates for pods. The base class in `strategy.py` documents each
 attribute and hook of a strategy.
-
-Syntax checks return an error message, or None if the text is valid.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -53,6 +51,7 @@ class SecretStrategy(Strategy[core.Secret]):
     """
 
     columns = ("NAME", "TYPE", "DATA", "AGE")
+    # The output of `describe` has a section of Events only if there are any.
     describes_events = "if any"
     docs = DOCS
 
@@ -69,6 +68,8 @@ class SecretStrategy(Strategy[core.Secret]):
     def validate_update(self, errors: FieldErrors, new: core.Secret, old: core.Secret) -> None:
         if new.type != old.type:
             errors.immutable("type", new.type)
+        # An immutable Secret must keep its content. The dictionary tells whether each content field has
+        # changed.
         check_immutable(errors, new, old, {"data": new.data != old.data})
 
     def warnings(self, obj: core.Secret) -> Iterator[Violation]:
@@ -84,6 +85,8 @@ class SecretStrategy(Strategy[core.Secret]):
         if problem := key_pair_problem(chain, key):
             # The message has Go's wording, which reveals whether the certificate or the key is at fault.
             is_certificate = "certificate input" in problem or problem.startswith("x509")
+            # The warning is printed without its path, as in Kubernetes. The command line uses the path to
+            # find the line in the manifest.
             yield WarningWithoutPath("data[tls.crt]" if is_certificate else "data[tls.key]", problem)
 
     def table_row(self, obj: core.Secret, now_ns: int) -> list[str]:
@@ -123,6 +126,7 @@ def _validate_required_keys(errors: FieldErrors, secret: core.Secret) -> None:
 
 def _is_json_object_or_null(value: bytes) -> bool:
     try:
+        # `large_json` is like `json`, but in a worker thread it does not hold the GIL for a whole document.
         return isinstance(large_json.loads(value), dict | None)
     except (ValueError, RecursionError):
         return False

@@ -1,7 +1,8 @@
-"""Socket helpers for the agent's userspace proxy and for its port reservations.
+"""Socket helpers for the agent's userspace Service proxy, and for checking and reserving the node's ports.
 
 `datagram_socket` and `connect` choose the network namespace by the address. That matters for a rootless
-agent, whose pods can be reached only from a separate namespace (see `netns.py`).
+agent, whose pods can be reached only from a separate namespace. `is_internal_address` tells whether an
+address needs that namespace, and `netns.socket_towards` creates a socket in the one that an address needs.
 """
 
 import asyncio

@@ -1,5 +1,5 @@
 """The controllers of CustomResourceDefinitions.
 
-`definitions` has both controllers. One accepts a definition's names and marks it Established, as `plans`
-decides. The other deletes the custom objects of a deleted definition.
+The module `definitions` has both controllers. One accepts a definition's names and marks it Established; the
+module `plans` makes those decisions. The other deletes the custom objects of a deleted definition.
 """

@@ -1,14 +1,18 @@
-"""The reconciler that keeps the leader's route table up to date with the Ingresses of Orchestra's classes.
+"""The reconciler that keeps the route table up to date with the Ingresses that Orchestra serves.
 
-It translates an Ingress again when the Ingress or one of its dependencies changes, and passes the result to
-the reconciler in `status.py`. `controllers.py` runs it.
+The route table has the HTTP routes that the leader (the master that runs the controllers) sends to the nodes'
+proxies. An Ingress is "served" if its IngressClass selects Orchestra's own ingress controller.
+
+The reconciler translates an Ingress into routes again when the Ingress or one of its dependencies changes,
+and passes the result to the reconciler in `status.py`, which writes the status. `controllers.py` runs it.
 
 An Ingress "secures" a host if it has a usable certificate for that host. All Ingresses of the same namespace
 then redirect the host from HTTP to HTTPS, so they depend on each other through their hosts.
 
-The `Edge` holds the state that the leader's HTTP routing controllers share, such as the route table. The
-"fronts" are the ports 80 and 443 of the nodes' proxies, which are needed only while an Ingress is served. A
-"source" is an object that has routes in the table, and is named KIND/NAMESPACE/NAME.
+The `Edge` holds the state that the HTTP routing controllers share, such as the route table, and `secrets`,
+which validates TLS Secrets. The "fronts" are the ports 80 and 443 of the nodes' proxies, which are needed
+only while an Ingress is served. A "source" is an object that has routes in the table, and is named
+KIND/NAMESPACE/NAME.
 """
 
 import asyncio
@@ -113,9 +117,11 @@ class RoutingReconciler:
             or new is None
             or old.spec != new.spec
             or old.metadata.annotations != new.metadata.annotations
-            # A label marks the Ingresses of `orchestra up`, whose rules have a lower precedence.
+            # A label marks the Ingresses that the command `orchestra up` has created. Their rules have a
+            # lower precedence.
             or is_made_by_up(old) != is_made_by_up(new)
         ):
+            # `latest` returns `new`, or `old` if the object was deleted.
             self.queue.add(key_of(latest(old, new)))
 
     def _class_changed(
@@ -162,6 +168,7 @@ class RoutingReconciler:
 
     async def _serve(self, key: Key, ingress: networking.Ingress) -> ReconcileResult:
         """Translates an Ingress into the table, and requeues it for when a certificate's validity changes."""
+        # This is None unless the Ingress has too many paths or TLS entries to be served.
         translation = refuse_if_too_large(ingress)
         certificates = {}
         self._set_dependencies(key, _dependencies_of(ingress) if translation is None else ())
@@ -212,6 +219,7 @@ class RoutingReconciler:
                 own_count = 1 if name in self._secured_hosts.get(key, ()) else 0
                 if self._securing_counts[namespace, name] > own_count:
                     secured.add(name)
+        # `size_of` is the number of paths or of TLS hosts, whichever is greater.
         is_slow = size_of(ingress) > _INLINE_PATHS_MAX or any(
             each.endswith(_REGEX_ANNOTATION_SUFFIXES) for each in ingress.metadata.annotations
         )

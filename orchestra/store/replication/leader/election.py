@@ -1,9 +1,12 @@
 """Elects the master that runs the scheduler and the controllers: the one whose member leads the Raft group.
 
-This implements `LeaderElection` for the embedded store, and `Member` creates it. Once its master has called
-`won`, a member writes its name to LEADER_KEY whenever it becomes the Raft leader. All writes of that master's
-controllers have the precondition ("guard") that the key still has the revision of that write. So the store
-refuses them as soon as the next leader has written its own name.
+A master is a control plane server. With the embedded store, which replaces an external etcd, each master runs
+one `Member` of a Raft group, and that member creates its election. `LeaderElection` and `LeaderTerm` are the
+interfaces that masters use with either type of store. Keys, comparisons and transactions follow etcd's API.
+
+Once its master has called `won`, a member writes its name to LEADER_KEY whenever it becomes the Raft leader.
+All writes of that master's controllers have the precondition ("guard") that the key still has the revision of
+that write. So the store refuses them as soon as the next leader has written its own name.
 """
 
 import asyncio
@@ -57,10 +60,12 @@ class ElectionMember(Protocol):
     def name(self) -> str: ...
 
     @property
-    def api_address(self) -> str: ...
+    def api_address(self) -> str:
+        """The address at which this member's master serves its API."""
+        ...
 
     async def propose_once(self, command: bytes) -> CommandResult:
-        """Proposes a command in the current term only. Raises: StoreUnavailable."""
+        """Proposes an encoded command for the Raft log, in the current term only. Raises: StoreUnavailable."""
         ...
 
 

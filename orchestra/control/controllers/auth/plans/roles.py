@@ -35,6 +35,7 @@ def plan(
 def plan_in_namespace(roles: Sequence[rbac.Role]) -> list[rbac.Role]:
     """Returns the Roles to write in kube-system, given the Roles that exist there."""
     stored = {role.metadata.name: role for role in roles}
+    # `system_roles` returns the default Roles of kube-system.
     wanted = _with_defaults(stored, system_roles(), "rules")
     return [role for name, role in wanted.items() if role != stored.get(name)]
 
@@ -45,7 +46,7 @@ def _with_defaults(
     """Returns the stored objects by name, merged with the default objects.
 
     A missing default object is added. An existing one gets the default's labels, and the missing items of the
-    list named `field`, unless its autoupdate annotation is "false". Items that users have added stay.
+    list named `field`, unless its annotation AUTO_UPDATE is "false". Items that users have added stay.
     """
     wanted = dict(stored)
     for default in defaults:
