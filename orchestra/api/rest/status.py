@@ -83,6 +83,7 @@ def failure_status(error: ApiError, group: str = "") -> Status:
     )
     status.metadata.SetInParent()
     if isinstance(error, Expired) and error.continue_:
+        # An expired list can offer a token with which the client may continue anyway.
         setattr(status.metadata, "continue", error.continue_)
     details = status.details
     # `error.kind` is a resource (`deployments`) or a kind (`Deployment`), perhaps followed by `.GROUP`. If it
@@ -109,14 +110,16 @@ def failure_status(error: ApiError, group: str = "") -> Status:
 
 
 def _with_nil_paths(error: ApiError) -> ApiError:
-    """Sets a violation's field to `<nil>` where Kubernetes does. Tests of operators compare such messages.
+    """Sets a violation's field to `<nil>` where Kubernetes does.
 
-    That is the case for a violation without a path, and for one of a schema's allOf, anyOf, oneOf or not.
+    That is the case for a violation without a path, and for one of a schema's allOf, anyOf, oneOf or not. The
+    test suites of Kubernetes operators compare such messages.
     """
     violations = [
         each._replace(path="<nil>") if not each.path or isinstance(each, CombinatorViolation) else each
         for each in error.violations
     ]
+    # `invalid` builds an error whose message lists the violations. An error with another message is kept.
     if violations == list(error.violations) or not error.message_lists_violations:
         return error
     return invalid(error.kind, error.name, violations)

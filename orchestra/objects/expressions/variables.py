@@ -64,6 +64,7 @@ _NAMESPACE: Final = _object(
         ),
     ),
 )
+# The variables for permission checks. RESOURCE_CHECK is the type of a check that already names a resource.
 AUTHORIZER_VARIABLES: Final = {
     "authorizer": AUTHORIZER,
     "authorizer.requestResource": RESOURCE_CHECK,
@@ -88,7 +89,9 @@ def variables_type(fields: Mapping[str, CelType]) -> CelType:
 def variable_field_type(result: CelType) -> CelType:
     """Returns the type of `variables.<name>`, given the type of that variable's expression.
 
-    Only primitives, lists and maps keep their type. Everything else becomes dyn.
+    Only primitives, lists and maps keep their type. Everything else becomes dyn. Among the kinds of types,
+    "opaque" is a library's type without fields, and "parameter" is a type variable. A type's `params` are its
+    type arguments, such as the item type of a list.
     """
     if result.kind in ("list", "map"):
         return CelType(result.kind, params=tuple(map(variable_field_type, result.params)))

@@ -44,10 +44,12 @@ _PHASES = ("Active", "Terminating")
 class Finalize(Subresource[core.Namespace]):
     """The subresource `finalize`, which updates spec.finalizers."""
 
+    # A write through the REST API also updates the labels, annotations, finalizers and ownerReferences.
     writable_metadata = CLIENT_METADATA_FIELDS
     changes_generation = False
 
     def copy(self, target: core.Namespace, source: core.Namespace) -> None:
+        """Copies the finalizers from the client's object, `source`, to a copy of the stored one."""
         del target.spec.finalizers[:]
         target.spec.finalizers.extend(source.spec.finalizers)
 
@@ -66,6 +68,7 @@ class NamespaceStrategy(Strategy[core.Namespace]):
     subresources = SUBRESOURCES
     has_generation = False
     columns = ("NAME", "STATUS", "AGE")
+    # The output of `describe` has a section of Events only if there are any.
     describes_events = "if any"
     docs = DOCS
 
@@ -91,6 +94,7 @@ class NamespaceStrategy(Strategy[core.Namespace]):
         obj.status.phase = "Terminating"
 
     def is_removal_blocked(self, obj: core.Namespace) -> bool:
+        """Whether a deleted namespace must stay in the store, although `metadata` may have no finalizers."""
         return bool(obj.spec.finalizers)
 
     def validate(self, errors: FieldErrors, obj: core.Namespace) -> None:

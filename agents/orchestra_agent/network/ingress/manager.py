@@ -1,9 +1,9 @@
 """Reconciles the node's ingress proxy, HAProxy in a static pod, with the routes, Services and free ports.
 
-The leading master translates Ingresses and Gateway API objects into routes (`routes_v1.proto`), and sends
-them in pieces: fronts (listening ports), hosts with their rules, and certificates. `loader.py` creates the
-`IngressManager` with the first piece. On a rootless node a second HAProxy, the relay, listens on the
-machine's ports and forwards connections to the proxy (see `relay.py`).
+The leader (the master that runs the controllers) translates Ingresses and Gateway API objects into routes
+(`routes_v1.proto`), and sends them in pieces: fronts (listening ports), hosts with their rules, and
+certificates. `loader.py` creates the `IngressManager` with the first piece. On a rootless node a second
+HAProxy, the relay, listens on the machine's ports and forwards connections to the proxy (see `relay.py`).
 
 A proxy that an earlier agent has started may have a newer configuration than that agent stored on disk. So it
 is left unchanged until a master has sent the current routes and Services.
@@ -53,7 +53,11 @@ _REPORT_FAILURE_AFTER_S: Final = 5.0
 
 
 class IngressManager:
-    """Manages the ingress proxy of one node. The caller runs `run` as a task."""
+    """Manages the ingress proxy of one node. The caller runs `run` as a task.
+
+    `registry` has the pods on this node, and `network.catalog` has the cluster's Services and their
+    endpoints. `save_routes` stores the routes on disk, and `outbox` queues messages to the master.
+    """
 
     def __init__(
         self,
@@ -66,6 +70,8 @@ class IngressManager:
         start_pod: Callable[[core.Pod], None],
         record: Callable[[None, RecordEvent], None],
     ) -> None:
+        # The current routes. It is false while there are none. Its `backends` are the Service ports that they
+        # use.
         self.pieces = RoutePieces()
         self._context = context
         self._registry = registry
@@ -85,6 +91,7 @@ class IngressManager:
         self._relay = ProxyPod(
             RELAY, self._folder / "relay", relay.RelayController, context, registry, start_pod
         )
+        # Chooses the listening ports. Its method `confirm` records that the proxy now listens on them.
         self._listening = ListeningPorts(
             context.settings, self._folder / "ports", network.firewall, self._record_event
         )
@@ -114,7 +121,7 @@ class IngressManager:
         network.catalog.subscribe(self._service_changed)
 
     def handle(self, orders: wire.Orders, pending: asyncio.Task[None] | None) -> asyncio.Task[None] | None:
-        """Applies the routes in a batch of updates from the master.
+        """Applies the routes in `orders`, a batch of updates from the master.
 
         `pending` is the task that the batch already has to wait for, or None. Returns a task that ends when
         `pending` has ended and the proxy has caught up, or None if there is nothing to wait for. The agent
@@ -139,6 +146,7 @@ class IngressManager:
         return self._progress.task_until_applied(pending)
 
     def _service_changed(self, key: ServiceKey) -> None:
+        # `forget` drops the Service from the cache, and returns whether a route has used it.
         if self._endpoints.forget(key):
             self._changed()
 
@@ -181,7 +189,7 @@ class IngressManager:
             self._starting_since = min(self._starting_since, self._now() - _TICK_S)
             if self._record_failure(f"HAProxy does not take changes: {error}"):
                 # The HAProxy binary in a pod's manifest may have been removed. Look for it again, and replace
-                # outdated pods.
+                # the pods whose manifest is outdated.
                 self._program = None
                 for pod in (each for each in self._pods if each.is_outdated):
                     await pod.stop()
@@ -213,6 +221,7 @@ class IngressManager:
             return False
         self._failing_since = None
         if self._is_current:
+            # `refused` tells why HAProxy cannot serve a rule or a certificate, by Kubernetes object.
             self._send_report(reports.report_of(self._listening.assignment, self._proxy.refused))
         return True
 
@@ -227,7 +236,10 @@ class IngressManager:
             holder.release()
 
     async def prepare(self, starting_pod: core.Pod) -> None:
-        """Writes the configuration with which a pod's container is about to start. Raises: OSError."""
+        """Writes the configuration with which the proxy's or the relay's container is about to start.
+
+        Raises: OSError.
+        """
         if self._failed_prepare_uid == starting_pod.metadata.uid:
             await asyncio.sleep(_TICK_S)
         async with self._lock:
@@ -295,6 +307,7 @@ class IngressManager:
         return self._program
 
     def _environment(self, program: HAProxyProgram) -> manifest.ProxyEnvironment:
+        # Whether the container runtime isolates containers in Linux namespaces.
         is_isolated = self._context.runtime.isolation == NAMESPACES
         return detect_environment(
             self._node, program, self._folder, is_isolated, has_relay=self._relay in self._pods
@@ -314,7 +327,13 @@ class IngressManager:
         nodes = () if layout else tuple(network.topology.nodes.values())
         unreachable_nodes = frozenset(network.pods.rules.unreachable_nodes)
         node_facts = NodeRoutingFacts(
-            self._node, self._context.node.address, layout, unreachable_nodes, nodes, network.pods.domain
+            # The last value is the cluster's DNS domain.
+            self._node,
+            self._context.node.address,
+            layout,
+            unreachable_nodes,
+            nodes,
+            network.pods.domain,
         )
         # Keep the old object if it is equal, because it caches derived values.
         if node_facts != self._node_facts:
@@ -328,6 +347,7 @@ class IngressManager:
                 dict(pieces.hosts),
                 dict(pieces.certificates),
                 self._endpoints.refresh(pieces.backends, self._node_facts),
+                # The source addresses from which the proxy connects to pods, one for each IP family.
                 tuple(str(family.proxy_address) for family in families),
             )
             self._add_scale_to_zero()
@@ -338,6 +358,8 @@ class IngressManager:
     def _add_scale_to_zero(self) -> None:
         """Extends the desired configuration to hold the requests for Services that are scaled to zero."""
         catalog = self._network.catalog
+        # `is_on` is false until the node first needs the waker, which wakes workloads that are scaled to
+        # zero.
         ports = (
             scale_to_zero_backends(catalog, self.pieces.backends, self._node_facts.domain)
             if self._scale_to_zero.is_on

@@ -4,6 +4,10 @@ Orchestra's gRPC client and server use it. It applies back-pressure: while too m
 does not reopen the stream's flow-control window. It also counts the buffered bytes against the server's
 memory budget, and records them in `stream.reader_bytes`.
 
+The `Sender` is the sending half of the HTTP/2 connection. Its method `consumed` reopens a stream's window,
+and `set_reader_bytes` records the buffered bytes and returns whether the budget allows them.
+`stream.remote_ended` is true once the peer has finished sending.
+
 Each message has a prefix of five bytes: a flag, which is 1 if the message is compressed, and its length.
 """
 

@@ -1,4 +1,4 @@
-"""The scheduler's representation of nodes, as part of a ClusterView.
+"""The scheduler's representation of nodes, as part of a ClusterView (its cache of nodes and their pods).
 
 A NodeView corresponds to kube-scheduler's NodeInfo. NumberedNodes gives each node a number, so that a set of
 nodes is a bitmask (NodeSet). It also caches "partitions": groupings of all nodes by the result of a function,
@@ -112,7 +112,7 @@ class NodeView:
         return duplicate
 
     def count_pod(self, shape: PodShape, sign: int) -> None:
-        """Adds (sign 1) or removes (sign -1) a pod."""
+        """Adds (sign 1) or removes (sign -1) a pod. Its `shape` has the fields that affect scheduling."""
         for resource, amount in shape.requests:
             self.requested[resource] += sign * amount
         self.scored_cpu_millis += sign * shape.scored_cpu_millis
@@ -162,7 +162,7 @@ class NumberedNodes:
         self.images: dict[str, NodesByValue] = {}
         # Pauses a scheduling decision that computes for too long. All caches of a ClusterView share it.
         self.work_budget = WorkBudget()
-        # Logs changes of the nodes themselves, but not of their pods.
+        # Logs the numbers of the nodes that have changed. Changes of their pods do not count.
         self._changes = ChangeLog()
         self._partitions: OrderedDict[Hashable, _Partition] = OrderedDict()
 
@@ -220,6 +220,7 @@ class NumberedNodes:
             self._partitions.move_to_end(key)
             if cached.position == position and not cached.unclassified:
                 return cached.classes
+        # This is also None if the log no longer reaches back that far. All nodes are then classified again.
         changed = None if cached is None else self._changes.changed_since(cached.position)
         if cached is None or changed is None:
             cached = self._partitions[key] = _Partition({}, [], position, [])
@@ -233,6 +234,7 @@ class NumberedNodes:
         while cached.unclassified:
             number = cached.unclassified.pop()
             if values[number] is not _ABSENT:
+                # Removes the node from its former class, and deletes that class if it becomes empty.
                 toggle_nodes(classes, values[number], 1 << number)
                 values[number] = _ABSENT
             if (node := self.by_number[number]) is not None:

@@ -65,7 +65,7 @@ class ElectionMember(Protocol):
         ...
 
     async def propose_once(self, command: bytes) -> CommandResult:
-        """Proposes an encoded command for the Raft log, in the current term only. Raises: StoreUnavailable."""
+        """Proposes an encoded command to Raft, in the current term only. Raises: StoreUnavailable."""
         ...
 
 
