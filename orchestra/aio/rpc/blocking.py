@@ -3,6 +3,8 @@
 Short commands such as `orchestra get` use it, because importing asyncio takes longer than the command itself.
 Every failure raises `BlockingCallError`. The caller then repeats the call with the asyncio client
 (`channel.open_channel`), which can fail over, retry and decode errors.
+
+The module `causes` has the messages that tell users why a connection has failed.
 """
 
 import socket
@@ -159,12 +161,15 @@ class BlockingChannel:
     def _begin(self, method: str, request: bytes, metadata: Metadata, *, is_unary: bool) -> "_Response":
         sender = self._http2.sender
         stream = sender.open()
+        # The encoded headers that are the same for every call of the method. "orchestra" is the user agent.
         block = fixed_request_block(method, self._authority, self._scheme, "orchestra")
+        # The timeout and the metadata follow them.
         sender.send_headers(
             stream, block + per_call_request_block(self._seconds if is_unary else None, metadata)
         )
         # A gRPC message's prefix has the flag "compressed", here 0, and the length.
         sender.send_data(stream, PREFIX.pack(0, len(request)) + request, end=is_unary)
+        # The buffer splits the response into messages, which may be compressed. `single` demands exactly one.
         return _Response(
             stream, MessageBuffer(sender, stream, RESPONSE_BYTES_MAX, single=is_unary, compressible=True)
         )
@@ -199,12 +204,18 @@ class _Response:
         self._has_headers = False
 
     def handle_event(self, kind: int, value: Any, ended: bool) -> None:
-        """Handles one HTTP/2 event of the stream. Raises: BlockingCallError, BadMessage, StreamFailure."""
+        """Handles one HTTP/2 event of the stream. Raises: BlockingCallError, BadMessage, StreamFailure.
+
+        `value` is the bytes of DATA or the decoded block of HEADERS. `ended` says that the server will send
+        nothing more on the stream. WRITABLE only reports that our queued data has been sent.
+        """
         if kind == DATA and self._has_headers and not ended:
             self.messages.receive(value)
         elif kind == HEADERS and ended:
+            # `first` marks gRPC's Trailers-Only response, which has no separate headers.
             self.trailers = Trailers(value.fields, first=not self._has_headers)
         elif kind == HEADERS and not self._has_headers:
+            # `code` is set only if the HTTP status or the content type is not that of a gRPC response.
             if ResponseHeaders(value.fields).code is not None:
                 raise BlockingCallError("the server does not answer with gRPC")
             self._has_headers = True
@@ -220,5 +231,6 @@ class _Response:
         if self.trailers.code is not Code.OK:
             why = self.trailers.details or "the server answers with an error"
             raise BlockingCallError(why, self.trailers.code, self.trailers.metadata)
+        # This raises if the last message is incomplete, or if a unary response has none.
         self.messages.end()
         return self.trailers.metadata

@@ -1,4 +1,7 @@
-"""Parses a host name and a path as users type them or paste them from a browser, for `expose --host`."""
+"""Parses a host name and a path as users type them or paste them from a browser.
+
+`orchestra expose --host` uses them for a "route", which sends the matching HTTP requests to a Service.
+"""
 
 import re
 from typing import Final

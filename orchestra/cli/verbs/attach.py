@@ -2,6 +2,7 @@
 
 It works like `kubectl attach`. `orchestra run` and `orchestra debug` use `attach_when_running` for the
 container that they have just created. An "exchange" is the client's bidirectional stream to a container.
+`session.hint` prints advice on standard error, unless the flag --quiet (`QUIET`) is given.
 """
 
 import asyncio
@@ -44,6 +45,7 @@ async def attach_to(
         stdin=stdin,
         size=terminal_size(stdin_fd),
         from_start=from_start,
+        # Whether the end of the input also ends the exchange, and leaves the container running.
         detach_at_end=spec is not None and not spec.stdinOnce,
     )
     # Copies data between the terminal and the container until the exchange ends.
@@ -76,9 +78,9 @@ async def attach_when_running(
             except BadRequest as error:
                 # The container may have exited in the meantime. The pod's next status will show that.
                 attach_error = error
-    sink = ByteWriter(session.out)
+    stdout = ByteWriter(session.out)
     async for data in session.client.logs(metadata.namespace, metadata.name, container):
-        sink.write(data)
+        stdout.write(data)
     return exit_code
 
 
@@ -101,6 +103,7 @@ async def _wait_until_started(
                 pod = event.obj
                 if pod is None or pod.metadata.resourceVersion == seen_version:
                     continue
+                # FINISHED holds the phases Succeeded and Failed.
                 is_pod_finished = pod.status.phase in FINISHED
                 ephemeral_statuses = list(pod.status.ephemeralContainerStatuses)
                 for status in (*pod.status.containerStatuses, *ephemeral_statuses):
@@ -137,11 +140,13 @@ async def _attach(session: Session) -> int:
     options = session.options
     if len(session.arguments) != 1:
         raise UsageError("one POD or TYPE/NAME is required for attach")
+    # If the argument names a workload or a Service, one of its pods is chosen.
     pod, _ = await pod_named(session, session.arguments[0])
     if pod.status.phase in FINISHED:
         raise OrchestraError(
             f"cannot attach a container in a completed pod; current phase is {pod.status.phase}"
         )
+    # Without -c, this is the pod's default container, or else its first one.
     container = container_named(session, pod, options.container)
     await attach_to(session, pod, container, stdin=options.stdin, tty=options.tty)
     return 0

@@ -1,6 +1,7 @@
 """Parses and matches the patterns of a .dockerignore, which resemble git's but follow other rules.
 
-`folders.py` uses it to choose the files of an image, and `dockerfiles.py` to pass them to a builder.
+`folders.py` uses it to choose the files of an image. `dockerfiles.py` passes the patterns to a "builder":
+docker, podman or buildah.
 
 Source: Docker's manual, "Build context"; Go's filepath.Match; the behaviour of moby/patternmatcher.
 """

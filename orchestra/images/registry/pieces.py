@@ -2,8 +2,8 @@
 
 A piece is a blob or a manifest. A push is acknowledged once a majority of masters has the piece
 (`replicate`). The other masters fetch it in the background, or when a client asks for it (`ensure_local`).
-`peers.py` does the transfers. A piece's record is its metadata in the replicated store, and `disk.run` runs a
-blocking call in a thread.
+`peers.py` does the transfers. A piece's record is its metadata in the cluster's key-value store, and
+`disk.run` runs a blocking call in a thread.
 """
 
 import asyncio
@@ -83,6 +83,7 @@ class ReplicatedPieces:
         for _ in range(2):
             await self.ensure_local(record)
             data = await self.disk.run(path.read_bytes)
+            # `digest_of` hashes the data with the algorithm of the digest that it is given.
             if await self.disk.run(digest_of, data, record.digest) == record.digest:
                 return data
             await self.disk.run(path.unlink, True)  # missing_ok=True

@@ -1,7 +1,7 @@
 """The destinations where backups are kept: a folder on this machine, or a folder in an S3-compatible store.
 
-`worker.py` and the `orchestra snapshot` commands use them. Although the methods are coroutines, they block on
-file I/O, so a master calls them only in a child process.
+The process that finishes a scheduled backup (`worker.py`) and the `orchestra snapshot` commands use them.
+Although the methods are coroutines, they block on file I/O, so a master calls them only in a child process.
 """
 
 import contextlib
@@ -52,10 +52,11 @@ class LocalFolder:
 
     async def put(self, name: str, source: Path) -> None:
         """Copies a file into the folder under a temporary name, syncs it, and renames it."""
-        # A master that was killed may have left partial files. Remove only this cluster's, whose names are
-        # the same up to the timestamp.
+        # A master that was killed may have left partial files. Remove only this cluster's, whose names differ
+        # from `name` only in the timestamp after the last hyphen.
         for leftover in self._path.glob(f".{name.rpartition('-')[0]}-*.part"):
             leftover.unlink(missing_ok=True)
+        # `SystemDisk` wraps the operating system's file calls. Its `sync` methods flush to the disk.
         disk = SystemDisk()
         partial = self._path / f".{name}.{os.getpid()}.part"
         try:
@@ -85,6 +86,7 @@ class LocalFolder:
 async def open_destination(location: Location, *, create: bool = False) -> AsyncIterator[BackupDestination]:
     """Opens the destination at a location for the block. With `create`, a missing folder is created.
 
+    `location` is the path of a local folder, or the address of a folder in an S3 bucket.
     Raises: OrchestraError, also for an OSError inside the block.
     """
     try:

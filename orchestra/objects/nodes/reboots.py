@@ -1,7 +1,8 @@
 """The record of a node's latest coordinated reboot, stored as JSON in an annotation of the Node.
 
-A user's command or an automatic trigger creates the record, and the reboot controller on the leading master
-takes it through its stages. Because the state is on the Node, a new leader can continue the reboot.
+A user's command creates the record. If automatic reboots are enabled, the reboot controller also creates one
+for a node that needs a reboot. That controller takes the record through its stages. Because the state is on
+the Node, another master can continue the reboot when it takes over the controllers.
 """
 
 import json

@@ -24,6 +24,7 @@ class IngressClassStrategy(Strategy[networking.IngressClass]):
     """The strategy for IngressClasses. spec.controller is immutable."""
 
     columns = ("NAME", "CONTROLLER", "PARAMETERS", "AGE")
+    # The descriptions of the fields, for `explain` and OpenAPI.
     docs = TRAFFIC_DOCS
 
     def set_defaults(self, obj: networking.IngressClass) -> None:
@@ -33,6 +34,7 @@ class IngressClassStrategy(Strategy[networking.IngressClass]):
     def validate(self, errors: FieldErrors, obj: networking.IngressClass) -> None:
         if len(obj.spec.controller) > _CONTROLLER_LENGTH_MAX:
             errors.too_long("spec.controller", _CONTROLLER_LENGTH_MAX)
+        # This reports an empty value as missing, and checks any other value with the function that is passed.
         errors.check_required("spec.controller", obj.spec.controller, domain_path_problem)
         if not obj.spec.HasField("parameters"):
             return

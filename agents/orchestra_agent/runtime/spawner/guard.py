@@ -5,8 +5,9 @@ the cluster may then start on another node. A container with a pause process as 
 PR_SET_PDEATHSIG. But an image's program is PID 1 itself, and the kernel clears that setting when a process
 changes its user, as PostgreSQL's does.
 
-The "node tag" is a random number for the node. The spawner and its descendants inherit a mark that is derived
-from it, by which they can be found among the machine's processes (see `process_tags`).
+The "node tag" is a random number for the node. The spawner and its descendants inherit a "mark", a value of
+the unused resource limit RLIMIT_LOCKS that is derived from the node tag. `process_tags` finds them by it
+among the machine's processes.
 """
 
 # The guards of older versions import `sweep` from this path, so neither may be moved or renamed.
@@ -29,7 +30,10 @@ _SWEEP = (
 
 
 class GuardProcess:
-    """Manages the guard's process, which inherits the spawner's mark, so that the next agent finds it."""
+    """Manages the guard's process.
+
+    The guard inherits the spawner's mark, so that a later agent's cleanup after this spawner finds it too.
+    """
 
     def __init__(self) -> None:
         # 0 while no guard runs.
@@ -78,5 +82,6 @@ class GuardProcess:
 
 def sweep(node_tag: int) -> None:
     """Kills every process of the node's containers. The guard runs this once the spawner has died."""
+    # `leftovers` lists the pids of those processes. `kill` checks the mark, in case a pid has been reused.
     for pid in process_tags.leftovers(node_tag):
         process_tags.kill(pid, node_tag)

@@ -23,7 +23,7 @@ class Http1Handover(asyncio.Protocol):
     """Forwards a transport's callbacks to the protocol object that it creates when the first data arrives.
 
     It buffers that data, and pauses reading, until the protocol object exists. A connection on which no
-    caller has been identified within UNARY_SECONDS_MAX is closed.
+    caller has been identified within UNARY_SECONDS_MAX, the time limit of a unary gRPC call, is closed.
     """
 
     def __init__(self, server: ServerState) -> None:
@@ -37,7 +37,9 @@ class Http1Handover(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
         loop = asyncio.get_running_loop()
+        # What authentication needs to know about the connection: its socket and its TLS state.
         self.origin = origin_of(transport)
+        # The dictionary serves as an ordered set.
         self._server.connections[self] = None
         self._timer = loop.call_later(UNARY_SECONDS_MAX, self._close_if_unauthenticated)
 
@@ -53,6 +55,7 @@ class Http1Handover(asyncio.Protocol):
         if self._transport.is_closing():
             return
         server = self._server
+        # All HTTP/1 connections share one server. `web` is the handler for requests that are not gRPC calls.
         server.http1 = server.http1 or module.Http1Server(server, server.web)
         self._inner = inner = server.http1.protocol(self.origin)
         inner.connection_made(self._transport)
@@ -71,8 +74,8 @@ class Http1Handover(asyncio.Protocol):
         elif self._handover_task is not None:
             self._early_data += data
         elif data.startswith(b"PRI "):
-            # This is HTTP/2's preface. A client that cannot offer only h2 by ALPN reaches gRPC by offering
-            # nothing.
+            # This is HTTP/2's preface, so the connection is served as HTTP/2 after all. This lets a client
+            # use gRPC even if it has offered no protocol by ALPN in the TLS handshake.
             self._unregister()
             self._inner = ServerConnection(self._server)
             self._inner.connection_made(self._transport)
@@ -102,7 +105,7 @@ class Http1Handover(asyncio.Protocol):
             self._inner.connection_lost(error)
 
     def go_away(self) -> None:
-        """Reports the connection as drained at once, because HTTP/1 has no equivalent of GOAWAY."""
+        """Tells the stopping server not to wait for the client to read a GOAWAY, which HTTP/1 lacks."""
         self._server.drained(self)
 
     def abort(self, why: str) -> None:
@@ -111,7 +114,7 @@ class Http1Handover(asyncio.Protocol):
         self._transport.abort()
 
     def end(self, why: str) -> None:
-        """Disconnects once the last response is sent."""
+        """Disconnects once the last response is sent, or after LINGER_SECONDS if the client is too slow."""
         self._unregister()
         self._transport.close()
         asyncio.get_running_loop().call_later(LINGER_SECONDS, self._transport.abort)

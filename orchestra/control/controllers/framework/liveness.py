@@ -1,7 +1,9 @@
-"""Tracks which nodes' agents are connected to the leading master, and since when, in memory only.
+"""Tracks which nodes' agents are connected to the leader, and since when, in memory only.
 
-The server of the agents' sessions (`control.agents`) updates it, and the node lifecycle controller subscribes
-to it. A node whose agent has not connected since the master started has no state.
+The leader is the master that runs the controllers. An agent is the daemon on each node, like the kubelet, and
+its "session" is its connection to the leader. The server of the sessions (`control.agents`) updates the
+states, and the node lifecycle controller subscribes to them. A node whose agent has not connected since the
+master started has no state.
 
 An *instance* is the id of one agent process; a restarted agent has a new one. All times are monotonic.
 """
@@ -31,7 +33,8 @@ class NodeState:
     last_message_ns: int
     # The deadline for a new agent process to connect, if the disconnected one is known to be restarting.
     restarting_until_ns: int | None = None
-    # While the machine is shutting down and its agent is still connected: the deadlines of that shutdown.
+    # While the machine is shutting down and its agent is still connected: when its critical pods are evicted,
+    # and when it will be down.
     shutdown: ShutdownDeadlines | None = None
     # Whether the agent announced that it or its machine is stopping, so that its absence is not a crash.
     is_leaving: bool = False
@@ -54,10 +57,12 @@ class Liveness:
         self.opened_ns: int | None = 0
         # The last time at which a node connected that had not been connected to this leader before.
         self.last_new_node_ns = 0
-        # Large clusters send heartbeats less often. This is how much longer than in a small cluster an agent
-        # needs to notice that its master is gone.
+        # In a large cluster, heartbeats are sent less often, so an agent notices later that its master is
+        # gone. This is that additional delay, which timeouts for an agent's return have to allow for.
         self.slack_ns = 0
-        # How much longer than `ControllerSettings.node_lease_ms` the lease of a node may be.
+        # A node's "lease" is how long its agent may keep running pods that must never run twice without
+        # reaching a master. A large cluster adds up to this much to `ControllerSettings.node_lease_ms`,
+        # because its agents need longer to reach a new leader.
         self.lease_extension_ns = 0
         # Whether all masters had been shut down cleanly before this master became the leader.
         self.after_planned_stop = False

@@ -1,10 +1,13 @@
 """Runs a controller: worker tasks take keys from its queue, reconcile them, and retry failures.
 
-`manager.ControllerGroup` wraps each reconciler in a `Controller`. A standby master, which is not yet the
-leader, calls `pause` and `prepare` in advance, so that `run` has little left to do when that master is
-elected.
+`manager.ControllerGroup` wraps each reconciler in a `Controller`. Only one elected master, the leader, runs
+the controllers. A standby master calls `pause` and `prepare` in advance, so that `run` has little left to do
+when that master is elected.
 
 A *cooldown* is a time after a reconcile during which the same key is not reconciled again.
+
+`yield_if_due` lets other tasks run if this event loop iteration has used up its time budget.
+`iterate_time_sliced` calls it before each item.
 """
 
 import asyncio
@@ -107,6 +110,7 @@ class Controller(Generic[K]):
                     while True:
                         await self._process_next_key()
         except* MailboxClosed:
+            # The work queue's `get` raises this once the queue is closed.
             log.debug("the queue is closed", controller=self.name)
 
     async def _process_next_key(self) -> None:
@@ -130,6 +134,7 @@ class Controller(Generic[K]):
             result = await self._reconciler.reconcile(key)
         except (Conflict, PreconditionFailed, NotFound) as error:
             # Another writer changed the object first. The cache will soon show that change.
+            # `retry` requeues the key with back-off, and returns the delay in seconds.
             wait = self.queue.retry(key)
             log_conflict = log.warning if self.queue.retries(key) == CONFLICTS_BEFORE_WARNING else log.debug
             log_conflict("conflict, retrying", controller=self.name, key=key, why=error, wait=wait)
@@ -153,6 +158,7 @@ class Controller(Generic[K]):
         """
         self.errors += 1
         is_first_failure = self.queue.retries(key) == 0
+        # `is_from_review` says that an admission webhook or an admission policy has caused the error.
         is_admission_failure = isinstance(error, InternalError) and error.is_from_review
         wait = self.queue.retry(key, ADMISSION_RETRY_MAX_MS if is_admission_failure else None)
         if not is_first_failure:
