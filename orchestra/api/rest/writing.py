@@ -3,9 +3,12 @@
 `routes.py` registers them. They parse the request and render the response; the `ObjectStore` does admission,
 validation and the write itself. The functions after `WriteHandlers` parse the query parameters of a write.
 Their argument `options_kind` is Kubernetes' name for those parameters, such as CreateOptions, which appears
-in errors. `resource.stored` is the kind under which the requested API version of a resource is stored, and
-`renderer.conversion_target` is the version to which custom objects must be converted for the response, if
-any.
+in errors.
+
+`call.target` has the namespace, name and subresource from the URL path, and `call.resource` describes the
+requested API version of the resource. `resource.stored` is the kind under which that version is stored, and
+`resource.to_stored` converts an object to that kind. `renderer.conversion_target` is the version to which
+custom objects must be converted for the response, if any.
 """
 
 from collections.abc import Sequence
@@ -87,7 +90,9 @@ class WriteHandlers:
         write_options = parse_write_options(call, "CreateOptions")
         dry_run = is_dry_run(call.query.all("dryRun"), "CreateOptions")
         obj = await call.read_object()
+        # This sets the object's namespace from the URL, and refuses a namespace or name that contradicts it.
         call.apply_url_to(obj)
+        # CALLER is a context variable with the request's caller. The name goes into the audit log.
         CALLER.get().set_audited_name(obj.metadata.name)
         created = await self._objects.create(
             call.resource.to_stored(obj), dry_run=dry_run, write_options=write_options
@@ -151,6 +156,7 @@ class WriteHandlers:
         tree, field_warnings = await call.decode_body(parse_apply_body)
         if not isinstance(tree, dict):
             raise BadRequest("the body of an apply is not an object")
+        # `unknown_fields` is the value of the parameter `fieldValidation`.
         if field_warnings and write_options.unknown_fields == "Strict":
             raise BadRequest("\n  ".join((_STRICT_YAML_ERROR, *field_warnings)))
         if write_options.unknown_fields == "Warn":
@@ -188,6 +194,7 @@ class WriteHandlers:
         is_accepted = not is_gone and options.HasField("orphanDependents") and not options.orphanDependents
         if renderer.conversion_target:
             [obj] = await self._objects.converted_after_write([obj], resource, call.warn)
+        # The permission to delete a Secret must not reveal its data to a caller who may not read it.
         return await renderer.write_response(
             await redact_deleted_secret(resource.stored, obj), 202 if is_accepted else 200
         )
@@ -199,6 +206,7 @@ class WriteHandlers:
         write_options = parse_write_options(call, "DeleteOptions")
         options = await parse_delete_options(call)
         # The delete always works on the newest state, but invalid list options still fail the request.
+        # `list_revision` is called only because it validates them.
         token = call.query.text("continue")
         list_revision(call, 0, token)
         if token:
@@ -215,8 +223,10 @@ class WriteHandlers:
             **selector_arguments(call),
         )
         for first in range(0, len(items), _DELETED_BATCH_SIZE):
+            # Let other tasks run if long responses have used up their time in this event loop iteration.
             await yield_if_due(for_response=True)
             part = slice(first, first + _DELETED_BATCH_SIZE)
+            # `kind.message` is the kind's protobuf class.
             batch: Sequence[ApiObject] = [kind.message.FromString(each) for each in items[part]]
             if renderer.conversion_target:
                 batch = await self._objects.converted_after_write(batch, call.resource, call.warn)
@@ -232,6 +242,7 @@ class WriteHandlers:
         response_format = call.negotiate_format(TABLE)
         target = call.target
         scale = await self._objects.scale(call.resource.stored, target.namespace, target.name, call.resource)
+        # `as_kind` is "Table" if the client has asked for a table, and otherwise "".
         if not response_format.as_kind:
             return call.object_response(scale, response_format=response_format)
         cells = [
@@ -320,6 +331,7 @@ def parse_write_options(call: RestCall, options_kind: str) -> WriteOptions:
     validation = call.field_validation(options_kind)
     parameters = tuple((each, call.query.text(each)) for each in _WEBHOOK_PARAMETERS if each in call.query)
     resource = call.route.resource
+    # Terraform is not shown the annotations that Orchestra adds, so its updates must not remove them.
     hidden = hidden_annotations(call.request.header("user-agent"), resource.kind) if resource else ()
     return WriteOptions(
         manager=manager,

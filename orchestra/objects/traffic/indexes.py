@@ -2,6 +2,9 @@
 
 `SelectorIndex` finds the selectors that may match some labels, and `LabelIndex` the objects that may match a
 selector. Both return a superset, which the caller filters. NetworkPolicies are their main use.
+
+The caller identifies each selector or object by a hashable value of its choice. A plain "key" means that
+value, and not the key of a label.
 """
 
 from collections.abc import Hashable, Iterator, Mapping

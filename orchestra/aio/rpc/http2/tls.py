@@ -2,7 +2,8 @@
 
 It is used instead of asyncio's TLS support. It lets a server start TLS after it has seen a connection's first
 bytes, keeps buffers small, and reports why a handshake has failed. In those messages "it" is the peer,
-because they are shown after the peer's address.
+because they are shown after the peer's address. `causes` has the messages that other modules share, and
+`cause_of` words one for an SSLError. An `ExplainedConnectionError` carries such a message for users.
 """
 
 import asyncio
@@ -140,7 +141,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._flush()
             self._refuse(cause_of(error, server_side=self._server_side))
             return
-        # Source: RFC 9113 §3.2.
+        # `ALPN` is "h2", the identifier of HTTP/2. Source: RFC 9113 §3.2.
         if self._tls.selected_alpn_protocol() != ALPN:
             if self._make_http1 is None:
                 self._end_tls()

@@ -55,6 +55,8 @@ def checked_join(gate: Gate, name: str, context: Context) -> Iterator[str]:
     if problem := dns_subdomain(name):
         raise BadRequest(f'the name "{name[:64]}" is not valid: {problem}')
     caller = CALLER.get()
+    # Only a caller with a join token lacks the group system:authenticated. `credential` is the ID of the
+    # stored credential, such as a token or a node's key, with which the caller has authenticated.
     try:
         yield "" if AUTHENTICATED in caller.user.groups else caller.credential
     except (Unauthorized, AlreadyExists) as error:
@@ -66,9 +68,10 @@ def checked_join(gate: Gate, name: str, context: Context) -> Iterator[str]:
 class IdentityService:
     """Implements the Identity service.
 
-    gate: the master's access control, which has the keys and the cache of credentials.
-    hub: returns the manager of the agents' sessions, whose informers are used here; None unless this master
-        leads.
+    gate: the master's access control. It has the keys that sign certificates and tokens, and the cache of
+        the stored credentials.
+    hub: returns the manager of the agents' sessions, whose informers are used here. It returns None unless
+        this master is the leader (the master that runs the controllers).
     """
 
     def __init__(self, gate: Gate, objects: ObjectStore, hub: "Callable[[], AgentHub | None]") -> None:
@@ -84,6 +87,7 @@ class IdentityService:
             node = None
             with contextlib.suppress(NotFound):
                 node = await self._objects.get(NODE, "", request.name)
+            # This stores the key as the node's credential. `is_taken` says that the Node exists already.
             await self._credentials.join_node(
                 request.name, request.public_key, token, is_taken=node is not None
             )
@@ -96,8 +100,9 @@ class IdentityService:
         """
         keys = self._keys
         caller = CALLER.get()
-        # While authentication is being turned on in a cluster, MOVING is the first stage with certificates.
-        # The keyring has the private keys with which this master signs.
+        # `keys.trust` is the cluster's record of its CA certificates and of how far authentication has been
+        # turned on. MOVING is the first such stage with certificates. The keyring has the private keys with
+        # which this master signs.
         await keys.wait_until(lambda: keys.trust.stage >= MOVING and keys.has_keyring)
         # A master with a stale cache would send the authorities that the caller has already replaced.
         await self._gate.credential_cache.catch_up()
@@ -105,9 +110,10 @@ class IdentityService:
         if credential is None or not caller.user.node:
             yield pb.Certificate()
             return
+        # `authorities_version` identifies the current CA certificates, and `request.version` those that the
+        # node has. If the node is up to date, that is recorded in its credential.
         if request.version == authorities_version(keys.trust):
             await self._credentials.confirm_version(credential.id, request.version)
-        # `authorities_version` identifies the cluster's current CA certificates, which `keys.trust` lists.
         await keys.wait_until(lambda: keys.has_keyring and request.version != authorities_version(keys.trust))
         yield keys.certificate(caller.user.name, credential.public_key)
 
@@ -118,9 +124,11 @@ class IdentityService:
         # The name of the calling node, or "" for any other caller. `_pod_to_bind` authorizes a node.
         node = caller.user.node
         if not node or not request.pod:
+            # The caller must be authorized to create the subresource serviceaccounts/token.
             await caller.require(Attributes("create", "", SERVICE_ACCOUNT.plural, namespace, name, "token"))
         if node and not request.pod:
             raise Forbidden("node requested token not bound to a pod")
+        # The default lifetime is a year for a token that a node mounts in a pod, and otherwise an hour.
         seconds = request.expiration_seconds or (MOUNTED_SECONDS if node else TOKEN_SECONDS)
         check_audiences_and_lifetime(request.audiences, seconds)
         await self._keys.wait_ready()
@@ -159,7 +167,7 @@ class IdentityService:
         return None
 
     def _cached(self, calling_node: str, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
-        """Returns an object from the informers if the caller is a node and this master leads, or else None.
+        """Returns an object from the leader's informers, or None on other masters or if no node is calling.
 
         These caches are recent enough for a node, because the node has received its pod from them.
         """
@@ -177,6 +185,7 @@ class IdentityService:
                 POD, request.namespace, request.pod
             )
             audiences = {each.audience for each in projected_tokens(pod)}
+            # `mirrored_hash` is empty unless the pod is a mirror pod.
             is_own = (
                 pod.spec.nodeName == node
                 and not mirrored_hash(pod)
@@ -212,6 +221,7 @@ class IdentityService:
 
 def _has_default_token(pod: "core.Pod", account: "core.ServiceAccount") -> bool:
     """Whether a pod mounts a token without an audience. Pods of release 0.4.0 need no volume for it."""
+    # `wants_token` evaluates automountServiceAccountToken of the pod, or else of its account.
     return wants_token(pod.spec, account) or any(not each.audience for each in projected_tokens(pod))
 
 

@@ -1,11 +1,11 @@
 """Measures all pods of a HorizontalPodAutoscaler over the same time window, when the usage of one pod jumps.
 
-A pod's *load* is its CPU and memory usage. An agent reports on its own initiative a pod whose load has
-*risen* sharply, or that is *fresh* (measured for the first time). But load moves between pods: a new value of
-one pod beside older values of the others would count the moved load twice, and the autoscaler would add
-needless pods. So such a report triggers a *resample*, which queries all pods of the autoscaler, and stores
-the answers together. `loads.LoadFeed` passes every report through this module. A *key* identifies an
-autoscaler.
+A pod's *load* is its CPU and memory usage, and a *window* is the time over which the CPU usage is averaged.
+An agent (the node daemon) reports on its own initiative a pod whose load has *risen* sharply, or that is
+*fresh* (measured for the first time). But load moves between pods: a new value of one pod beside older values
+of the others would count the moved load twice, and the autoscaler would add needless pods. So such a report
+triggers a *resample*, which queries all pods of the autoscaler, and stores the answers together.
+`loads.LoadFeed` passes every report through this module. A *key* identifies an autoscaler.
 """
 
 import asyncio
@@ -54,7 +54,11 @@ class _Resample:
 
 
 class LoadResampler:
-    """Passes the agents' reports on to PodLoads. It runs at most one resample at a time for an autoscaler."""
+    """Passes the agents' reports on to PodLoads. It runs at most one resample at a time for an autoscaler.
+
+    `loads` keeps each pod's latest measurement for the autoscalers. `sessions` has the connection to each
+    agent, by the name of its node.
+    """
 
     def __init__(self, loads: PodLoads, sessions: SessionTable) -> None:
         self._loads = loads
@@ -131,6 +135,8 @@ class LoadResampler:
         del self._in_progress[id_]
         # All answers are stored in one event loop iteration, so that no autoscaler sees only some of them.
         for node, answer in resample.answers.items():
+            # An answer is dropped if its agent has disconnected or reconnected since the query.
             if self._sessions.get(node) is asked[node]:
+                # The answer replaces the report that caused the resample, so it lists the same pods as risen.
                 answer.risen[:] = request.risen.get(node, ())
                 self._loads.record_report(node, answer)

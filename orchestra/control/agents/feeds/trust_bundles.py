@@ -1,8 +1,9 @@
 """Builds the synthetic ConfigMaps that carry ClusterTrustBundles to nodes.
 
-Agents do not know ClusterTrustBundles. For each clusterTrustBundle projection in a pod's volumes,
-`config.ConfigFeed` sends the pod's node a ConfigMap with the selected certificates, or with an error message.
-These ConfigMaps are not in the store. `orchestra.objects.pods.trust_bundles` defines their names and keys.
+Agents (the node daemons) do not know ClusterTrustBundles. For each clusterTrustBundle projection in a pod's
+volumes, `config.ConfigFeed` sends the pod's node a ConfigMap. It has the selected certificates under the key
+`CERTIFICATES`, or an error message under the key `PROBLEM`. These ConfigMaps are not in the store.
+`orchestra.objects.pods.trust_bundles` defines their names and keys.
 """
 
 from typing import Final
@@ -46,6 +47,7 @@ class TrustBundles:
         return core.ConfigMap(metadata=metadata, data=self._cached[name])
 
     def _data(self, projection: core.ClusterTrustBundleProjection) -> dict[str, str]:
+        """Returns the data of a projection's ConfigMap. Each distinct PEM block appears in it once."""
         try:
             blocks = {
                 block

@@ -1,4 +1,4 @@
-"""Computes the key under which `pod_shape.py` caches a PodShape, the scheduler's digest of a pod.
+"""Computes the key under which `pod_shape.py` caches a PodShape, the scheduler's summary of a pod's needs.
 
 The key is the pod's "excerpt": the serialized Pod without the fields that differ between replicas and do not
 affect scheduling. To drop those fields, this module defines protobuf message types that lack them, parses
@@ -13,7 +13,7 @@ from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorP
 
 from orchestra.pb import core
 
-# For each of these message types, the only fields that an excerpt keeps.
+# For each of these message types, the only fields that an excerpt keeps. Of a Time, only its presence counts.
 _KEPT_FIELDS: Final = {
     "ObjectMeta": ("namespace", "labels", "annotations", "ownerReferences", "deletionTimestamp"),
     "OwnerReference": ("uid", "controller"),
@@ -24,7 +24,8 @@ _KEPT_FIELDS: Final = {
     "PodCondition": ("type", "reason"),
     "ContainerStatus": ("name", "allocatedResources", "resources"),
 }
-# For each of these message types, the fields that an excerpt drops. Types in neither table are kept whole.
+# For each of these message types, the fields that an excerpt drops. Types in neither table are kept whole, so
+# Pod is listed to have the types of its fields reduced.
 _DROPPED_FIELDS: Final = {
     "Pod": (),
     "PodSpec": ("nodeName", "hostname"),

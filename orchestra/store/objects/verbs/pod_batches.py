@@ -4,9 +4,12 @@ The first pod goes through the whole write chain: defaulting, admission and vali
 prototype. Further pods in the same second are byte-level copies of it, each with its own name, uid and name
 of the ServiceAccount token volume.
 
-A copy goes only through the commit. It is charged to the ResourceQuotas, and its transaction checks the
-prototype's preconditions, which are the revisions of the objects that admission has read. If the commit
-fails, the pod goes through the whole chain. So does every pod that a webhook or an admission policy matches.
+A copy goes only through the commit, which is the last step and writes the pod to the key-value store. It is
+charged to the ResourceQuotas, and its transaction checks the prototype's preconditions, which are the
+revisions of the objects that admission has read. If the commit fails, the pod goes through the whole chain.
+So does every pod that a webhook or an admission policy matches.
+
+A "request" is a `CreateWrite`, which holds the state of one attempt to create a pod.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -25,6 +28,7 @@ from orchestra.store.objects.writes.commit import Committer, WriteConflict, Writ
 from orchestra.store.objects.writes.operations import CreateWrite
 
 
+# `record` makes a hashable dataclass with slots.
 @record
 class _Prototype:
     """An admitted pod as protobuf bytes, and the random strings in those bytes that each copy replaces."""
@@ -36,6 +40,7 @@ class _Prototype:
     volume: bytes
     # The pod's creationTimestamp. The prototype is valid only during this second.
     seconds: int
+    # The transaction's comparisons, by the store key (or key prefix) that admission has looked up.
     preconditions: dict[bytes, Sequence[Compare]]
 
 
@@ -46,6 +51,7 @@ class _FullCreate(CreateWrite[core.Pod]):
     on_admitted: Callable[[CreateWrite[core.Pod]], None] = lambda request: None
 
     def commit(self, committer: Committer, kv: KeyValue | None) -> Awaitable[Written | WriteConflict]:
+        """Stores the admitted pod. `kv`, the stored entry that a write replaces, is None for a create."""
         self.on_admitted(self)
         return committer.commit(self, kv)
 
@@ -97,14 +103,15 @@ class PodSeries:
         data = data.replace(prototype.uid, uid.encode())
         if prototype.volume:
             data = data.replace(prototype.volume, (token_volume.PREFIX + self._suffix()).encode())
+        # `is_preadmitted` makes the write skip every step before the commit.
         return CreateWrite(
             POD, core.Pod.FromString(data), preconditions=prototype.preconditions, is_preadmitted=True
         )
 
     def _save_prototype(self, request: CreateWrite[core.Pod]) -> None:
         """Makes an admitted pod the prototype, unless its copies could differ from fully admitted pods."""
-        # `is_reviewed` means that webhooks or policies have run. A reservation, such as an address, is a
-        # resource that the write acquires, and that a copy could not share.
+        # `is_reviewed` means that webhooks or admission policies have run. A reservation, such as an address,
+        # is a resource that the write acquires, and that a copy could not share.
         if request.is_reviewed or request.reservations is not NO_RESERVATIONS or self._template.metadata.name:
             return
         metadata = request.obj.metadata

@@ -1,6 +1,8 @@
 """Chooses the nodes on which the data of lost volumes is restored from a backup.
 
-The command line (`cli.verbs.volume_backups`) calls this pure function.
+Orchestra provisions each PersistentVolume as a directory on one node, which `volumes.node_of` reads from the
+volume's node affinity. A volume is "lost" if that data is gone, or if the user has asked to replace it. The
+command line (`cli.verbs.volume_backups`) calls this pure function.
 """
 
 from collections import Counter, defaultdict
@@ -42,6 +44,7 @@ def new_nodes(
 
 def _can_run(node: core.Node, pods: Sequence[core.Pod]) -> bool:
     taints = [taint for taint in node.spec.taints if taint.effect != "PreferNoSchedule"]
+    # The spec for `selects_node` leaves out the pod's nodeName, which may still name the deleted node.
     return (
         is_ready(node)
         and not node.spec.unschedulable
