@@ -21,8 +21,8 @@ def main() -> int:
     from orchestra.base.startup.fast_imports import use_fast_imports
     from orchestra.base.startup.garbage_collection import pause_collections, skip_last_collections
 
-    # Three savings of time: no cyclic garbage collection now, a shorter path for importing our own modules,
-    # and no garbage collection at exit.
+    # Three savings of time: no cyclic garbage collection now, an import hook that loads our own modules in
+    # fewer steps than Python's finders, and no garbage collection at exit.
     pause_collections()
     use_fast_imports()
     from orchestra.cli.main import main as run

@@ -24,6 +24,7 @@ class PackedPod:
     __slots__ = ("_checkpoint", "_context", "_report")
 
     def __init__(self, worker: PodWorker) -> None:
+        # `ports` has the ports on which each container listens.
         text = checkpoint.dump(worker.state, worker.pod, worker.network.ports)
         self._checkpoint = zlib.compress(text.encode(), level=1)
         self._report = worker.pod_report().SerializeToString()
@@ -37,6 +38,7 @@ class PackedPod:
     def unpack(self) -> PodWorker:
         """Rebuilds the pod's worker, which continues as it would after a restart of the agent."""
         text = zlib.decompress(self._checkpoint).decode()
+        # `machine` is the state machine of the pod's lifecycle, and `backoff` has its crash-loop delays.
         machine, pod, ports = checkpoint.load(text, self._context.backoff)
         pod.status.CopyFrom(self.pod_report().status)
         return new_worker(pod, self._context, machine, ports)

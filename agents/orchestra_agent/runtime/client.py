@@ -3,6 +3,18 @@
 The spawner is the process that runs the node's containers. `local.LocalRuntime` is the only user of this
 client, and `spawner.protocol` defines the messages. A "command" is a program that is executed in a running
 container, as by `kubectl exec`.
+
+Most operations do what their names say. These are the others:
+
+- `renew` replaces the spawner's code. `list` returns all that a newly started agent takes over.
+- `open` and `close` create and end a pod's sandbox. `network` returns a descriptor of its network namespace,
+  and `file` returns one for rewriting a file that was passed to `open`.
+- `remember` keeps a pod's serialized state in the spawner for the next agent, and `forget` drops it.
+- `limit` changes resource limits. `hang_up` ends a command whose client has disconnected.
+- `lease` extends the time until which pods that must never run twice may run on this node.
+- `bequeath` sets the gRPC call that the spawner makes to a master if the agent dies.
+- `dns` returns the sockets of the node's DNS server, and `listen` the socket of a node port.
+  `keep_listening` closes the sockets of the node ports that are no longer needed.
 """
 
 from __future__ import annotations
@@ -41,7 +53,8 @@ CLOSE_TIMEOUT_S = 120.0
 _REAP_TIMEOUT_S = 2.0
 # The exit code of a container whose program could not be run.
 _EXIT_CODE_NOT_RUN = 128
-# The values of the keys that an older spawner leaves out of a container's state.
+# The values of the keys that an older spawner leaves out of a container's state. "user" is the uid, the gid
+# and the further groups, and "signalled" says whether the stop signal was sent.
 _CONTAINER_RECORD_DEFAULTS: protocol.ContainerRecordOptions = {
     "user": (), "signalled": False, "oom_killed": False,
 }  # fmt: skip
@@ -322,6 +335,7 @@ async def _reap(child: int) -> None:
 
 
 def _failure_of(reply: protocol.ErrorReply) -> RuntimeFailure:
+    # "stage" is the step that has failed, such as "volumes" or "exec".
     reply = {"errno": 0, "stage": "", **reply}
     return RuntimeFailure(reply["error"], reply["errno"], reply["stage"])
 

@@ -52,6 +52,7 @@ class LeaderWatch:
     @property
     def is_full(self) -> bool:
         """Whether so many tasks are waiting that no other should call `changed`."""
+        # SESSIONS_MAX is the most agents that one master serves.
         return len(self.waiting) >= SESSIONS_MAX
 
     async def changed(self) -> None:
@@ -69,6 +70,7 @@ class LeaderWatch:
     def notify(self) -> None:
         """Reports that the leader may have changed: calls `on_change`, and wakes the waiting tasks."""
         self._on_change()
+        # Thousands of tasks may wait, so they are woken in batches with pauses in between.
         call_in_batches(self.waiting, _wake)
 
     async def _watch(self, leader_changed: WaitForLeaderChange) -> None:

@@ -1,8 +1,12 @@
 """The checks of `orchestra doctor` and `orchestra fleet up` that find wrong clocks.
 
-Each check yields findings: a problem with its remedy. A wrong clock is only a warning and never fatal,
-because neither Raft nor the cluster's certificates depend on the clocks. Clocks of other machines are given
-as offsets from the clock of the computer that runs the command.
+The first command diagnoses problems, and the second installs a cluster on hosts over SSH. Each check reads a
+machine's description (`MachineFacts`), and yields findings: a problem with its remedy, and perhaps a `fix`,
+a shell command that applies the remedy.
+
+A wrong clock is only a warning and never fatal, because neither Raft nor the cluster's certificates depend on
+the clocks. Clocks of other machines are given as offsets from the clock of the computer that runs the
+command. `facts.time_settings` has the lines that `timedatectl show` prints.
 """
 
 from collections.abc import Iterator, Sequence
@@ -24,6 +28,7 @@ _SET_NTP: Final = "timedatectl set-ntp true"
 
 def own_clock_findings(facts: MachineFacts, is_master: bool) -> Iterator[Finding]:
     """Yields the problems of a machine's clock that are visible without comparing it with another clock."""
+    # The age is the time since /etc/passwd was written, so it is negative only if the clock is behind.
     if facts.system_age_seconds < -_DAY_SECONDS:
         behind = human_duration(-facts.system_age_seconds)
         yield _finding(facts, f"the clock is {behind} behind the date of the machine's own files")

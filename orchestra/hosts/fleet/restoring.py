@@ -3,8 +3,9 @@
 The backup is copied over SSH to the host of the first master, whose data directory is restored from it. The
 other hosts then join as usual, and at the end the persistent volumes are restored. `launch.py` calls these
 steps. A `FleetOperation` is one run of an `orchestra fleet` command: `remotes` has all of its hosts, and
-`working` those that have not failed. A host's "roles" are its services, MASTER (control plane) and AGENT
-(node).
+`working` those that have not failed. Its `cluster` is a client that runs `orchestra` commands over SSH on a
+master's host. A host's "roles" are its services, MASTER (control plane) and AGENT (node). The "inventory" is
+the user's list of the hosts and their settings.
 """
 
 import math
@@ -50,6 +51,7 @@ class FleetRestore:
         for source, target in ((self.file, _BACKUP_FILE), (self.keys, f"{_BACKUP_FILE}.keys")):
             await remote.shell.run(_COPY_SCRIPT, target, stdin=source, seconds=math.inf)
         remote.show_step("restoring the backup")
+        # The master's flags according to the inventory. PEER_PORT is the port for Raft between masters.
         settings = remote.desired_settings(MASTER)
         initial_cluster = f"--initial-cluster={remote.name}={host_port(remote.address, PEER_PORT)}"
         arguments = f"--name={remote.name}", f"--data-dir={settings['data-dir']}", initial_cluster
@@ -67,12 +69,15 @@ class FleetRestore:
             raise OrchestraError("the restore is unfinished: fix the errors above, and run this again")
         names = {each.name for each in fleet.remotes if AGENT in each.installed.roles}
         for name in sorted(set(await cluster.get_nodes()) - names):
+            # A node stays if its agent is connected to a master now.
             if not await cluster.is_connected(name):
                 fleet.print_line(f"The backup's node {name} is not among these hosts, and is removed.")
+                # This revokes the agent's credentials.
                 await cluster.remove_from_cluster(name, AGENT)
                 await cluster.run("delete", "node", name, "--ignore-not-found")
                 # Force-delete the node's pods. Otherwise their replacements would wait until the node's lease
-                # is certain to have expired, although it ended with the former masters.
+                # (the masters' promise not to start its pods elsewhere) is certain to have expired. That wait
+                # is needless here, since only the former cluster's masters have given this node a lease.
                 pods = "pods", "-A", f"--field-selector=spec.nodeName={name}"
                 await cluster.run("delete", *pods, "--force", "--grace-period=0")
         if self.has_volumes:

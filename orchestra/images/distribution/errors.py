@@ -25,6 +25,7 @@ class RegistryError(OrchestraError):
 def error_text_of(body: bytes) -> str:
     """Returns the messages in the body of an error response, as one short line that is safe to print."""
     try:
+        # `load_object` parses a JSON object. It takes a name for error messages, and a size limit.
         document = load_object(body, "the answer", len(body))
         # `member` and `members` read a field of a JSON object, and check the type of its value or its items.
         errors = members(document, "errors", dict)

@@ -2,8 +2,13 @@
 
 `server.py` creates a `RegistryRequest` for each HTTP request, has access control check its `rights`, and then
 calls `answer`. Beyond the specification, the path /v2/_pieces/ lets masters copy blobs and manifests
-("pieces") to each other. Contents are files on each master's disk, and metadata are records in the store. A
-"draft" is the temporary file of an upload, and `disk.run` calls a blocking function in a thread.
+("pieces") to each other. Contents are files on each master's disk, and metadata are records in the cluster's
+key-value store. A "draft" is the temporary file of an upload, and `disk.commit` verifies its digest and
+stores it durably. `disk.run` calls a blocking function in a thread.
+
+An `ImageRecord` describes one tag, manifest or blob: its kind, repository, name (a tag or a digest), digest,
+size and time of push. `key_of` returns a record's key or, with fewer arguments, a prefix of keys. The context
+variable CALLER has the authenticated caller, and `image_right` is the RBAC permission for a repository.
 """
 
 import re
@@ -62,7 +67,10 @@ class RegistryRequest:
             self.rights = [CONNECT_PEER]
 
     async def answer(self) -> HttpResponse | None:
-        """Runs the request's handler. Raises: ApiError, OSError, and FormatError for a malformed digest."""
+        """Runs the request's handler. Returns None if the handler has streamed the response itself.
+
+        Raises: ApiError, OSError, and FormatError for a malformed digest.
+        """
         return await self._handler(self)
 
     async def _version(self) -> HttpResponse:
@@ -142,6 +150,7 @@ class RegistryRequest:
             finally:
                 await self._uploads.end(self._item)
         record = ImageRecord(BLOBS, self._repository, digest, digest, draft.size, int(time.time()))
+        # The file is copied to a majority of the masters before its record is written.
         await self._pieces.replicate(record)
         await self._records.add(record)
         return self._created("blobs", digest)

@@ -1,10 +1,13 @@
 """The API strategy for ValidatingAdmissionPolicy: its rules for writes, and how it is printed.
 
 A ValidatingAdmissionPolicy holds CEL rules that API writes must satisfy. The base class in `strategy.py`
-documents each attribute and hook of a strategy.
+documents each attribute and hook of a strategy, and its function `strategy_of` finds this module's `STRATEGY`
+by that name.
 
-Syntax checks return an error message, or None if the text is valid. The module `webhooks` has the defaults
-and checks for webhook configurations and for policies.
+Syntax checks return an error message, or None if the text is valid. `check_not_empty` reports an empty or
+false value as a missing field, and returns whether the value is set. `with_paths` yields each item of a list
+with its path, `PATH[INDEX]`. The module `webhooks` has the defaults and checks that webhook configurations
+and admission policies share.
 """
 
 import re
@@ -57,6 +60,7 @@ class PolicyStrategy(Strategy[Policy]):
     """The strategy for ValidatingAdmissionPolicies."""
 
     update_requires_resource_version = True
+    # A write of the `status` subresource through the REST API updates no field of the metadata.
     metadata_writable_via_status = ()
     columns = ("NAME", "VALIDATIONS", "PARAMKIND", "AGE")
     docs = ADMISSION_DOCS
@@ -91,6 +95,7 @@ class PolicyStrategy(Strategy[Policy]):
         for path, validation in with_paths("spec.validations", spec.validations):
             _validate_validation(errors, validation, path)
         _validate_audit_annotations(errors, obj)
+        # This compiles the policy's CEL expressions.
         webhooks.validate_expressions(errors, obj)
 
     def validate_status_update(self, errors: FieldErrors, new: Policy, old: Policy) -> None:

@@ -5,7 +5,7 @@ those headers only from a client with a front proxy certificate. These certifica
 authority (CA), so that no user's certificate is accepted as the proxy's.
 
 That CA's key is derived from `cluster_key`, the private key of the cluster's CA. So nothing extra is stored,
-and both CAs are rotated and restored together.
+and both CAs are rotated and restored together. Private keys are P-256 keys in PEM.
 """
 
 import hmac
@@ -27,11 +27,12 @@ def _signer(cluster_key: bytes) -> bytes:
 @lru_cache(16)
 def front_proxy_authority(cluster_key: bytes) -> bytes:
     """Returns the certificate of the front proxy's CA. Every master computes the same bytes."""
+    # The certificate is self-signed, and depends only on the key.
     return reproducible_authority(_signer(cluster_key))
 
 
 @lru_cache(2)
 def front_proxy_client(name: str, cluster_key: bytes) -> tuple[bytes, bytes]:
-    """Returns a front proxy client certificate and its new private key, which only this process has."""
+    """Returns a front proxy client certificate for `name`, and its new key, which only this process has."""
     key = new_key()
     return issue_certificate(name, public_key_of(key), _signer(cluster_key)), key

@@ -25,8 +25,9 @@ from orchestra.pb.apiextensions import CustomResourceDefinition
 _APPROVAL: Final = "api-approved.kubernetes.io"
 _CONFORMANT: Final = "KubernetesAPIApprovalPolicyConformant"
 _ACCEPTED: Final = "the initial names have been accepted"
-# The built-in resources that are served but never stored, and so are missing from `built_in()`: their kind
-# names, by API group.
+# `built_in()` returns Orchestra's stored built-in resources. These others are served but never stored: their
+# kind names, by API group. "Node" and "Pod" are listed to reserve the metrics API's plurals `nodes` and
+# `pods`.
 _UNSTORED: Final = {
     "authentication.k8s.io": ("SelfSubjectReview", "TokenReview"),
     "authorization.k8s.io": (
@@ -120,6 +121,7 @@ def _established_condition(definition: CustomResourceDefinition) -> Condition:
     if bundle := definition.spec.conversion.webhook.clientConfig.caBundle:
         from orchestra.base.go_x509.pem import bundle_problem
 
+        # This returns an error message if the bundle has no certificate, and otherwise "".
         if bundle_problem(bundle):
             return Condition(
                 ESTABLISHED, False, "InvalidCABundle", "The conversion webhook CABundle is invalid"
