@@ -4,6 +4,11 @@ A "fleet" is a set of hosts that Orchestra manages over SSH. Its "inventory", th
 in `fleets/NAME.yaml` beside the client configuration, so that later commands need not name the hosts. The
 client configuration also gets a context of that name, as in a kubeconfig, with the masters' addresses, the
 cluster's CA certificates ("authorities") and an administrator's token.
+
+A `FleetOperation` is one run of a fleet command, and its `cluster` runs `orchestra` commands over SSH on a
+master's host. Each of its `remotes` is one host: `host` is its entry in the inventory, and `installed`
+describes Orchestra's installation there. A host's SSH "target" is the name or address at which SSH reaches
+it.
 """
 
 import getpass
@@ -152,6 +157,7 @@ class SavedFleet:
     def save(self, hosts: Sequence[InventoryHost]) -> None:
         """Saves the inventory. Without hosts, it forgets the fleet and its context."""
         if hosts:
+            # This writes the file atomically. `SystemDisk` is the real file system.
             replace_file(
                 SystemDisk(), self._path, inventory_text(Inventory(self.name, tuple(hosts))).encode()
             )
@@ -178,6 +184,7 @@ class SavedFleet:
             # `read_value` parses YAML.
             token = read_value(printed.encode())["contexts"][user]["token"]
             context = Context(server="", namespace=context.namespace, token=token)
+        # The members are the masters, and `address` is each one's API address.
         server = ",".join(each.address for each in (await cluster.get_members()).values() if each.address)
         config = load_config()
         contexts = {**config.contexts, self.name: context._replace(server=server, authorities=authorities)}

@@ -2,7 +2,8 @@
 
 The processes are `orchestra master` (the control plane), named m1, m2, ..., and `orchestra agent` (one for
 each node), named n1, n2, .... They run as they would on separate machines, each with its own loopback address
-from the cluster's address block. A "member" is any of these processes, or the masters' load balancer.
+from the cluster's address block, a /24 that is reserved while its `lock` is open. A "member" is any of these
+processes, or the masters' load balancer.
 
 `orchestra up`, the demo, the benchmarks and the tests use this module.
 """
@@ -70,7 +71,8 @@ class LocalCluster:
         port: The first master's API port on 127.0.0.1. The other masters get the following ports. If it is 0
             or in use, other addresses are chosen.
         exact_port: Whether a port that is in use is an error instead.
-        capacity, runtime: The values of the agents' flags --capacity and --runtime.
+        capacity, runtime: The values of the agents' flags --capacity (the node's resources) and --runtime
+            (how pods are isolated).
         master_flags, agent_flags: Further command-line arguments for each master and each agent.
         store: The etcd:// URL of an external etcd cluster, to use instead of the masters' own store.
         etcd: Whether the masters also serve an etcd-compatible API.
@@ -162,6 +164,7 @@ class LocalCluster:
         if self._balanced and count > 1:
             addresses = list(self.servers.values())
             front_address = balancer_address(self._block, addresses)
+            # --cluster-address is the address that the masters put into kubeconfigs.
             self._master_flags = [*self._master_flags, f"--cluster-address={front_address}"]
             log_path = self.data_dir / "balancer.log"
             self.balancer = LocalProcess(
@@ -237,6 +240,7 @@ class LocalCluster:
         from orchestra.client import Client, Credentials
 
         backoff = Backoff(5, 50)
+        # Empty credentials suffice, because a master trusts its own Unix user on its machine.
         async with Client(self.server, credentials=Credentials()) as client:
             try:
                 async with asyncio.timeout(LEADER_SECONDS):
@@ -281,6 +285,7 @@ class LocalCluster:
         ]
         arguments += ["--address", self._block.address(number), "--runtime", self._runtime]
         arguments += ["--port-range", f"{first_port}-{first_port + port_count - 1}"]
+        # With --stop-pods, an agent stops its pods when it stops itself.
         arguments += ["--with-parent", "--stop-pods"]
         if self._capacity:
             arguments += ["--capacity", self._capacity]
@@ -320,6 +325,7 @@ class LocalCluster:
             self._report(f"{member.name} {how}{log_tail}")
             uptime = time.monotonic() - member.started_at
             failures = failures + 1 if code > 0 and uptime < MASTER_TRY_SECONDS else 0
+            # A process that has run for this long counts as healthy again.
             if uptime > HEALTHY_SECONDS:
                 backoff.reset()
             if member.name in self.masters and failures >= MASTER_TRIES:
@@ -327,6 +333,7 @@ class LocalCluster:
                 return
             if not self._auto_restart or member.restart_ms is None:
                 return
+            # `started` is an event that the next start sets again.
             member.started.clear()
             if not await self._restart(member, backoff):
                 return
@@ -384,7 +391,8 @@ class LocalCluster:
         """Returns the ids of a member's process and of its descendants.
 
         An agent's containers are children of its "spawner" process. Without root, the spawner is not a
-        descendant of the agent, so it is found by the tag that the agent has given it.
+        descendant of the agent, so it is found by its tag: a random number that is kept in a file of the
+        agent, and that the spawner carries in an unused resource limit.
         """
         from orchestra_agent.runtime.launcher import SpawnerFiles
         from orchestra_agent.runtime.spawner.linux.process_tags import spawners
@@ -415,6 +423,7 @@ class LocalCluster:
             os.close(self._lock)
             self._lock = -1
         if self._given_dir is None and self.data_dir != Path():
+            # The result is a message for the user if the directory stays, and otherwise "".
             why = await asyncio.to_thread(remove_temporary, self.data_dir, self._keeps_volumes)
             if why:
                 self._report(why)

@@ -1,8 +1,8 @@
 """Prunes a custom object: removes the fields that its schema does not declare, and disallowed nulls.
 
-It also normalizes numbers, and reports each unknown field with a suggestion. `CustomSchema.prune` calls it. A
-`node` is the compiled schema of a value. A `link` is the value's path as a linked list: the pair of its
-parent's link and its key or index, or None for the root.
+It also normalizes numbers as Kubernetes stores them (1.0 becomes 1), and reports each unknown field with a
+suggestion. `CustomSchema.prune` calls it. A `node` is the compiled schema of a value. A `link` is the value's
+path as a linked list: the pair of its parent's link and its key or index, or None for the root.
 """
 
 from typing import Any, Final
@@ -39,6 +39,7 @@ class Pruner:
         is_resource: it is a Kubernetes object, whose apiVersion, kind and metadata the schema does not prune.
         """
         properties = node.properties
+        # The schema in `additionalProperties`, or None.
         map_values = node.map_values
         dropped = []
         for key, item in value.items():
@@ -93,8 +94,10 @@ class Pruner:
         """Prunes the apiVersion, the kind and the metadata of an embedded resource."""
         for key in ("apiVersion", "kind"):
             if not isinstance(value.get(key, ""), str):
+                # `shown` describes a JSON value, as in `5 (a number)`.
                 self._add((link, key), f"expected a string, got {shown(value.pop(key))}", TYPE_INVALID)
         if "metadata" in value:
+            # This drops unknown and malformed fields. Only with `strict` does it report the unknown ones.
             value["metadata"], problems = read_metadata(value["metadata"], strict=self._is_reporting)
             for problem in problems:
                 problem_link: PathLink = (link, "metadata")
@@ -123,7 +126,8 @@ class Pruner:
             similar = nearest(key, list(node.properties))
             if similar:
                 return f'unknown field, did you mean "{similar}"?'
-        # Search breadth first for a property of this name. Each entry is a path prefix and its schema.
+        # Search breadth first for a property of this name, but not below `status`, which users do not write.
+        # Each entry is a path prefix and its schema.
         level = [("", node)]
         for _ in range(DEPTH_MAX):
             # Looking a name up is cheaper than testing it for similarity, so it counts as an eighth.

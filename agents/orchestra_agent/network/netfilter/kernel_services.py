@@ -5,6 +5,10 @@ part of the agent, that wants it. `KernelServices` records which owners have cha
 the commands for them, and runs `nft`. It also watches netlink notifications, and rewrites the tables if
 another program changes them. `NodeNetwork` sets the layout (the node's address ranges and device names), and
 calls `sync` after each batch of updates from the control plane.
+
+A frontend's `NatTarget` says where its connections go, and which clients may connect. The `catalog` is the
+node's copy of all Services and EndpointSlices. A flow is an entry of the kernel's connection tracking. A UDP
+flow is stale if it leads to an endpoint that its frontend no longer has.
 """
 
 import asyncio
@@ -83,8 +87,9 @@ class KernelServices:
         # The inputs of the rules, apart from the catalog. The layout is None without a pod network.
         self._layout: NetworkLayout | None = None
         self._extra_frontends: dict[FrontendOwner, FrontendProvider] = {}
+        # The addresses of all nodes. Only these may send packets into the pod network's VXLAN tunnel.
         self._node_addresses: Collection[Ip] = ()
-        # The names of the nodes that do not answer this node's probes.
+        # The names of the nodes that do not answer this agent's network checks.
         self.unreachable_nodes: Collection[str] = frozenset()
 
         # The model of what the tables contain. None if that is unknown: before the first sync, after a change
@@ -193,7 +198,8 @@ class KernelServices:
             if not (error := await self._commit(self._rules)):
                 return ""
             log.warning("cannot change the node's nftables rules: writing all of them again", why=error)
-        # The second attempt is for kernels without CONFIG_NF_CONNTRACK_TIMEOUT.
+        # The second attempt leaves out the connection tracking timeout policy, for kernels without
+        # CONFIG_NF_CONNTRACK_TIMEOUT.
         for with_timeouts in (True, False):
             # Each rewrite creates a chain with a new random name, the "epoch", to detect a later flush.
             self._rules = Ruleset(layout, f"epoch_{os.urandom(6).hex()}", with_timeouts=with_timeouts)
@@ -210,7 +216,8 @@ class KernelServices:
         owners, self._dirty = list(self._dirty), set()
         # Without root, nft cannot enlarge its socket's buffer, which has to hold a whole transaction.
         batch_size = _OWNERS_PER_BATCH if netns.pod_network.is_rootless else len(owners) + 1
-        # There is always one batch, because the base rules or the node addresses may have to be written.
+        # There is always one batch, because the rules that belong to no owner, or the node addresses, may
+        # have to be written.
         for first in range(0, max(len(owners), 1), batch_size):
             if error := await self._commit_batch(rules, owners[first : first + batch_size]):
                 return error
@@ -296,8 +303,8 @@ class KernelServices:
             if self._is_committing and self.holder is not None:
                 self.holder.release()
         # A datagram about this node's table may be about other tables too, so an external change always
-        # counts. A loss counts unless this agent is committing, because its own large transactions cause
-        # losses.
+        # counts. `is_foreign_change` detects changes to the rules of programs other than agents. A loss
+        # counts unless this agent is committing, because its own large transactions cause losses.
         is_own_loss = not notification and self._is_committing
         if is_external or (nftables.is_foreign_change(notification) and not is_own_loss):
             self.on_foreign_change()
@@ -329,6 +336,7 @@ class KernelServices:
             netlink.NETFILTER,
             nftables.NOTIFICATION_GROUP,
             self._on_notification,
+            # Without root, the tables are in the pod network's own namespace, so the socket is opened there.
             make_socket=netns.pod_network_socket,
         ) as self._drain_notifications:
             while True:

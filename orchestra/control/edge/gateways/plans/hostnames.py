@@ -1,7 +1,8 @@
 """Compares the host names of the Gateway API's listeners and routes.
 
 A host name is an exact name, a wildcard "*.SUFFIX" that matches any number of labels, or "" for all names.
-The Gateway controller and the diagnosis in `control/insight` use these functions.
+The Gateway controller uses these functions, and so does the code in `control/insight` that checks routes and
+shows them to users.
 """
 
 from collections.abc import Container, Iterator
