@@ -68,6 +68,7 @@ class Endpoint:
         # Returns the gRPC metadata for each call. None if there is nothing to send.
         self.metadata: Callable[[], Metadata] | None = credentials.metadata if any(credentials) else None
         if several:
+            # With this entry, a master that cannot serve a call now fails it at once, instead of waiting.
             self.metadata = lambda: (*credentials.metadata(), HAS_OTHER_MASTERS)
         # The status code of the liveness probe that is in flight, if any.
         self._probe: asyncio.Future[Code] | None = None
@@ -193,6 +194,7 @@ class Connection:
         return time.time_ns() + self._ahead_ns
 
     def _read_trailers(self, trailers: Metadata) -> None:
+        """Handles a response's trailing metadata, which has the master's wall time and its warnings."""
         for key, value in trailers:
             if key == MASTER_TIME:
                 self._ahead_ns = clock_ahead_ns(str(value))
@@ -247,6 +249,7 @@ class Connection:
         self._connect_problem = ""
         addresses = [*self._addresses[self._address_index :], *self._addresses[: self._address_index]]
         try:
+            # A refused connection only rules out its address. One that succeeds too late is closed.
             index, chosen = await first_to_succeed(
                 [partial(self._connect, address) for address in addresses],
                 (ConnectionRefusedError,),
@@ -319,6 +322,7 @@ class Connection:
                 return answer
             except CallError as error:
                 api_error = self.api_error(error)
+                # This is false only if the master has certainly not processed the request.
                 was_sent = error.sent
                 is_interrupted_read = not write and isinstance(api_error, Unavailable)
                 if was_sent and not api_error.not_done and not is_interrupted_read:

@@ -1,14 +1,16 @@
 """The Agents gRPC service, which each node's agent calls. See `protos/orchestra/pb/agent_v1.proto`.
 
-Its main method is `Session`, an agent's long-lived stream for updates and status reports. Only the leading
-master serves sessions, with its `AgentHub` (the *hub*). Any other master, a follower, does one of these:
+Its main method is `Session`, an agent's long-lived stream for updates and status reports. Only the leader,
+the master that runs the controllers, serves sessions. It does so with its `AgentHub` (the *hub*), which has
+the state of all connected agents. Any other master, a follower, does one of these:
 
 - It redirects the agent to the leader. That is the normal case in a small cluster.
 - In a large cluster it *holds* the session: it keeps the agent's connection, which spares the leader a
   connection, and relays the messages (see `agent_relay.py`).
 - It also relays the session of an agent that cannot reach the leader.
 
-A follower forwards calls of the other methods to the leader, impersonating the agent.
+A follower forwards calls of the other methods to the leader, impersonating the agent. Methods marked with
+`with_encoded_requests` get their requests as bytes, so that a follower need not decode them.
 """
 
 import asyncio
@@ -83,6 +85,7 @@ class AgentsService:
         self._watch = LeaderWatch(leader_changed, self._end_outdated_sessions)
         self._hub: AgentHub | None = None
         # The tasks of the streaming calls that must end when this master gains or loses the leadership.
+        # `TrackedCall` keeps the current task in this set during a `with` block.
         self._calls: set[asyncio.Task[Any]] = set()
 
     @property
@@ -107,12 +110,15 @@ class AgentsService:
         hub, self._hub = self._hub, None
         if hub is not None:
             hub.stop()
-        # Stopping the hub ends most of these calls already.
+        # Stopping the hub ends most of these calls already. The rest are ended in batches with pauses, so
+        # that their agents do not all connect to another master at once.
         call_in_batches(self._calls, end_call, LONG_PAUSE_SECONDS)
         self._watch.notify()
 
     def stop(self) -> None:
         """Like `close`, for a master that shuts down. The sessions that it relays will break, too."""
+        # The relay then breaks its calls to the leader instead of closing them, because the nodes are still
+        # up.
         self._session_relay.is_stopping = True
         self.close()
 
@@ -127,8 +133,9 @@ class AgentsService:
         relayed_by = metadata.get(FORWARDED_BY, "")
         is_held = RELAY_VIA_FOLLOWER in metadata
         if is_held:
-            # The agent may have to queue for its registration. On the agent's own connection, the leader's
-            # Welcome message then sets the final keep-alive.
+            # The leader limits how many agents register at once, so this one may have to wait. Until the
+            # leader's Welcome message sets the final keep-alive, the agent's connection (`origin`) gets one
+            # with long timeouts.
             context.origin().keepalive = LARGE_CLUSTER_KEEPALIVE
         elif unreached_leader := await self._leader_to_relay_to(lost_address, context):
             log.info("relaying an agent that does not reach the leader", leader=lost_address)
@@ -174,11 +181,13 @@ class AgentsService:
 
     @with_encoded_requests
     async def PushLog(self, requests: AsyncIterator[bytes], context: Context) -> AsyncGenerator[bytes, None]:
+        """Carries a container's log, for which a master has asked, from the agent to the waiting user."""
         async with aclosing(self._relay_stream("PushLog", requests, context)) as inputs:
             async for message in inputs:
                 yield message
 
     async def PushUsage(self, request: agent.UsageReport, context: Context) -> agent.UsageReceipt | bytes:
+        """Receives the resource usage of a node's pods, for which the leader has asked."""
         if self._hub is None:
             return await self._forward("PushUsage", request, context)
         self._hub.usage_queries.answered(request)
@@ -205,7 +214,7 @@ class AgentsService:
     async def Attend(
         self, request: agent.VouchRequest, context: Context
     ) -> AsyncGenerator[agent.VouchReceipt | bytes, None]:
-        """Like `Vouch`, but the call stays open until the next agent connects, as a sign of life."""
+        """Like `Vouch`, but the call stays open, as a sign of life, until the restarted agent connects."""
         if self._hub is None:
             forwarded = self._forwarding.stream(f"{_SERVICE}/Attend", request.SerializeToString(), context)
             async with aclosing(forwarded) as receipts:
@@ -220,6 +229,7 @@ class AgentsService:
     async def PushStream(
         self, requests: AsyncIterator[bytes], context: Context
     ) -> AsyncGenerator[bytes, None]:
+        """Like `PushLog`, for an exec, an attach or a connection to a port."""
         async with aclosing(self._relay_stream("PushStream", requests, context)) as inputs:
             async for message in inputs:
                 yield message
@@ -229,6 +239,7 @@ class AgentsService:
     ) -> AsyncGenerator[bytes, None]:
         """Passes the output of a log or exec stream to the waiting user, and yields the user's input."""
         hub = self._hub
+        # The id of the leader's request for this stream, by which `hub.relays` finds the waiting user.
         stream_id = _metadata_value(context, OPEN_STREAM_ID)
         if hub is None:
             stream = self._forwarding.bidirectional(
@@ -261,6 +272,8 @@ class AgentsService:
                     HELD_LEADER_WAIT_SECONDS if is_held else LEADER_WAIT_SECONDS
                 ) as timeout:
                     while True:
+                        # Lets other tasks run if the event loop is busy, as thousands of agents may wake
+                        # here.
                         await yield_if_due()
                         if self._hub is not None:
                             return self._hub

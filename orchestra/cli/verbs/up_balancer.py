@@ -1,9 +1,9 @@
 """The TCP load balancer in front of the masters (control plane servers) of `orchestra up --masters 3`.
 
 It gives a local cluster one port that survives the loss of a master, so that a kubeconfig can name a single
-address. It needs no privileges, and forwards the bytes without terminating TLS. `LocalCluster` runs this
-module as a process of its own, because the `up` process unloads itself from memory while it is idle. The
-arguments are the HOST:PORT to listen on, followed by the HOST:PORT of each master.
+address. It needs no privileges, and forwards the bytes without terminating TLS. `orchestra up` runs this
+module as a process of its own, because `up` replaces itself with a tiny program while it is idle, to free its
+memory. The arguments are the HOST:PORT to listen on, followed by the HOST:PORT of each master.
 """
 
 import asyncio
@@ -30,6 +30,7 @@ class _MasterBalancer(MasterRelay):
             client_socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             # The base class chooses a ready master's address, or "" if none answers.
             if master := await self._assign_master():
+                # `first` is for bytes that were already read from the client.
                 await relay_bytes(client_socket, first=b"", master=master)
 
 
@@ -39,8 +40,8 @@ async def _run(address: str, masters: list[str], stop: asyncio.Event) -> int:
     except OSError as error:
         print(f"error: cannot listen on {address}: {error.strerror}", file=sys.stderr)
         return 1
-    # A master trusts local processes of its own system user. `marked_as_relay` exempts this one, since any
-    # local user can connect through it.
+    # A master admits local processes of its own system user without credentials. Any user can connect through
+    # this process, so it marks itself, by a resource limit that the master reads, as an exception.
     with listener, marked_as_relay():
         await first_of(stop.wait(), _MasterBalancer(masters).serve(listener))
     return 0

@@ -3,8 +3,8 @@
 With a union, a field can be used only if every member has it; `isinstance` selects a member. The two
 protocols are for code that handles all kinds and does not depend on what is in a spec or a status.
 
-Only type checkers see these definitions. At run time each name is `Any`, so that this module loads no
-generated message.
+Only type checkers see these definitions. At run time each name is `Any`, so that this module loads none of
+the generated protobuf modules.
 """
 
 from typing import TYPE_CHECKING, Any

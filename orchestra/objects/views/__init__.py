@@ -1,5 +1,6 @@
-"""Views: further API versions of a stored kind, each with its own protobuf message and conversions.
+"""Views: further API versions of a built-in kind, whose objects are stored in only one version.
 
-Each module defines a `VIEW`, and is listed in `VIEWS` in `orchestra.objects.kinds.resources`, which imports
-it when it is first needed.
+For example, autoscaling/v1 is a view of the HorizontalPodAutoscaler. Each module defines a `VIEW`, with the
+version's own protobuf message and its conversions to and from the stored version. The module is listed in
+`VIEWS` in `orchestra.objects.kinds.resources`, which imports it when it is first needed.
 """

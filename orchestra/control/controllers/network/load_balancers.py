@@ -2,11 +2,12 @@
 
 The addresses come from the *pool* that the masters' flag `--load-balancer-pool` sets, and that is stored in
 an annotation of the default ServiceCIDR. The nodes' agents announce them on the local network. An address is
-allocated exactly as long as a Service has it in its status, so no address can leak.
+allocated exactly as long as a Service has it in its status, so no address can leak. A Service *needs* a pool
+address if it has the type LoadBalancer and no loadBalancerClass.
 
-When the pool changes, its previous ranges are stored as the *former pool* until all Services have been moved
-out of them. A Service with a *foreign* address, which is outside both pools, belongs to another controller,
-such as MetalLB or a cloud provider's, and is left alone.
+When the pool changes, its previous ranges are stored as the *former pool*, in the annotation FORMER_POOL,
+until all Services have been moved out of them. A Service with a *foreign* address, which is outside both
+pools, belongs to another controller, such as MetalLB or a cloud provider's, and is left alone.
 """
 
 from collections.abc import Sequence
@@ -39,8 +40,8 @@ from orchestra.pb import core, networking
 _BY_ADDRESS = "external address"
 # The index of Services by their spec.loadBalancerIP.
 _BY_REQUESTED_ADDRESS = "requested address"
-# The key of the default ServiceCIDR. It is also the queue key for removing the former pool, and cannot
-# collide with the key of a Service, because its namespace is empty.
+# The key of the default ServiceCIDR, whose name is KUBERNETES. It is also the queue key for removing the
+# former pool, and cannot collide with the key of a Service, because its namespace is empty.
 _POOL_KEY = ("", KUBERNETES)
 _NO_POOL = "The cluster has no addresses for load balancers: start a master with --load-balancer-pool"
 
@@ -170,6 +171,8 @@ class LoadBalancersReconciler:
         if not self._spans or has_foreign_ingress(service, [*self._spans, *self._former_spans]):
             self._set_pending_reason(service, "" if service.status.loadBalancer.ingress else _NO_POOL)
             return DONE
+        # From this description of the pool and its use, `plan` chooses an address for each IP family of the
+        # Service, and says why if a family gets none.
         pool = PoolObserved(
             self._spans, partial(self._other_user_of, service), self._is_requested, self._last_assigned
         )

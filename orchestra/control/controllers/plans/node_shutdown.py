@@ -1,8 +1,8 @@
 """Graceful node shutdown: decides which pods to evict from a machine that is shutting down, and when.
 
-Ordinary pods are evicted first, and critical pods last. They are deleted gracefully, so that each pod leaves
-its Services before it stops, and is replaced on another node. The node lifecycle controller performs the
-deletions.
+Ordinary pods are evicted first, and critical pods (with at least the priority of system-cluster-critical)
+last. They are deleted gracefully, so that each pod leaves its Services before it stops, and is replaced on
+another node. The node lifecycle controller performs the deletions.
 
 Source: Kubernetes' documentation "Node Shutdowns", and pkg/kubelet/nodeshutdown.
 """
@@ -45,4 +45,5 @@ def pods_to_evict(
         due = unfinished
         until_ns = deadlines.ends_ns
     seconds_left = max(1, (until_ns - now_ns) // NS_PER_SECOND)
+    # A pod gets its own terminationGracePeriodSeconds, but no more than the time that is left.
     return tuple((pod, min(default_grace_seconds(pod), seconds_left)) for pod in due if not is_deleting(pod))

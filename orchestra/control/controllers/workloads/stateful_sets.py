@@ -2,8 +2,8 @@
 
 `plans/stateful_sets.py` decides which pods to create and delete. This module performs those actions, together
 with the claims and ControllerRevisions that the pods need, and writes the status. Among the actions, `remove`
-has the pods that have ended and are to be replaced. `OwnWrites` tracks the controller's writes, so that it
-can wait until its caches show them.
+has the pods that have ended and are to be replaced, and `ownership.owned` all pods that belong to the set.
+`OwnWrites` tracks the controller's writes, so that it can wait until its caches show them.
 
 If pods keep ending soon after their creation, `PodBackoff` delays their replacements. The delayed
 replacements are called *held*.
@@ -54,6 +54,8 @@ class StatefulSetReconciler:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._clock = context.clock
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
+        # This has the informers of StatefulSets (`owners`) and of pods (`cache`). It finds a set's pods, and
+        # queues the set when it or one of them changes.
         self._dependents = Dependents(
             context, STATEFUL_SET, POD, self.queue, self._writes, is_relevant_pod_change
         )
@@ -61,6 +63,7 @@ class StatefulSetReconciler:
         self._pods = self._dependents.cache
         self._recorder = recorder = context.recorder("statefulset-controller")
         self._backoff = PodBackoff(context, self._dependents, wanted_replicas, recorder)
+        # This creates and deletes the pods.
         self._control = PodControl(context, self._dependents, self._writes, self._backoff, recorder)
         self._history = RevisionHistory(context, STATEFUL_SET, self.queue, self._writes)
         self._claims = StatefulSetClaims(context, self.queue, self._writes, recorder)
@@ -86,14 +89,18 @@ class StatefulSetReconciler:
         owner = self._sets.get(*key)
         if owner is None or owner.metadata.HasField("deletionTimestamp"):
             return DONE
+        # The set's ControllerRevisions, after making sure that the newest has the current template.
         history = await self._history.ensure(owner)
         observed = StatefulSetObserved(
             owner, self._dependents.owned_or_adoptable(owner), history, self._backoff.state_of(owner).held
         )
         plan = stateful_sets.plan(observed, self._clock.wall_ns())
         actions, name_conflict = self._without_blocked_pods(owner, plan.actions)
+        # `plan.waiting` has the ordinals of the pods that wait for an earlier pod. The retention policy is
+        # not applied to their claims yet.
         await self._claims.apply_retention_policy(owner, actions, plan.waiting)
         changes = await self._apply(owner, actions)
+        # The status counts the pods as they are after these changes, which the cache does not show yet.
         pods = [pod for pod in actions.ownership.owned if pod.metadata.uid not in changes.deleted]
         pods += [*changes.terminating, *changes.created]
         failure = self._failure(owner, actions, changes.error) or name_conflict
@@ -102,7 +109,10 @@ class StatefulSetReconciler:
             await self._writes.write_status(key, owner, status)
         if changes.error is not None:
             raise changes.error
+        # This deletes the revisions beyond the history limit, except for those in use.
         await self._history.truncate(owner, history, {status.currentRevision, *map(revision_of, pods)})
+        # The plan's time is when the next ready pod becomes available. The cooldown is a pause before the
+        # set's next reconcile, which grows with the number of its pods.
         availability_requeue = requeue_at(
             plan.requeue_at_ns, self._clock.wall_ns(), cooldown_ns=cooldown_ns_for(len(pods))
         )
@@ -132,7 +142,8 @@ class StatefulSetReconciler:
 
     async def _apply(self, owner: apps.StatefulSet, actions: PodActions) -> PodChanges:
         """Creates the claims of new pods, then performs the actions. A pod whose claims failed is skipped."""
-        # If a claim was deleted before its pod was scheduled, it is created again.
+        # If a claim was deleted before its pod was scheduled, it is created again. An active pod is neither
+        # finished nor being deleted.
         unscheduled = [pod for pod in actions.ownership.owned if not pod.spec.nodeName and is_active(pod)]
         claim_error = None
         create = []
@@ -150,7 +161,7 @@ class StatefulSetReconciler:
         except ApiError as error:
             claim_error = error
         for pod in actions.remove:
-            message = f"Pod {pod.metadata.name} has ended: {backoff.cause_of(pod, None)}"
+            message = f"Pod {pod.metadata.name} has ended: {backoff.cause_of(pod, node=None)}"
             self._recorder.record(owner, "Warning", "RecreatingFailedPod", message)
         changes = await self._control.apply(owner, replace(actions, create=tuple(create)))
         changes.error = changes.error or claim_error
