@@ -25,7 +25,8 @@ if TYPE_CHECKING:
     from orchestra.objects.kinds.families import RevisionedObject
     from orchestra.pb import apps
 
-# Annotations that `rollout undo` must not copy from a ReplicaSet to its Deployment.
+# Annotations that `rollout undo` must not copy from a ReplicaSet to its Deployment. REVISION is the
+# annotation deployment.kubernetes.io/revision.
 _NOT_RESTORED_ANNOTATIONS = (
     REVISION,
     "deployment.kubernetes.io/revision-history",
@@ -60,12 +61,14 @@ async def revisions_of(client: Lister, obj: "RevisionedObject") -> list[Revision
     """Returns the revisions of a Deployment, DaemonSet or StatefulSet, oldest first."""
     namespace = obj.metadata.namespace
     labels = str(selector_from(obj.spec.selector))
+    # A kind's `message` is its protobuf class.
     if isinstance(obj, DEPLOYMENT.message):
         sets = owned_replica_sets(obj, (await client.list(REPLICA_SET, namespace, labels=labels)).items)
         return [Revision(revision_of(each), each.spec.template, each) for each in sets]
     owned = owned_revisions(obj, (await client.list(CONTROLLER_REVISION, namespace, labels=labels)).items)
     revisions = []
     for each in owned:
+        # This is None for a ControllerRevision that holds other data, as one of a third party may.
         template = template_in(each)
         if template is not None:
             revisions.append(Revision(each.revision, template, each))

@@ -1,8 +1,13 @@
 """Loads manifests: decodes YAML or JSON text into objects, and reports every problem with its line number.
 
 Objects of built-in kinds are validated here as the API server would validate a create, so that a user sees
-all problems of a file before anything is sent. The command line, the watched folder of `orchestra up` and the
-loader of static pods call `load_documents`. It takes bytes, and does no I/O.
+all problems of a file before anything is sent. `load_documents` is called for the files that commands are
+given, for the folder that `orchestra up --watch` applies, and for static pods. It takes bytes, does no I/O,
+and accepts at most BYTES_MAX of them.
+
+A `TreeNode` is one value of a document, with its line. `value` is the plain Python value, and `text` is an
+unquoted scalar as it was written. Its children are in `members` for a mapping, and in `items` for a list.
+`at` returns the node at a `TreePath`, a tuple of keys and indexes, or None if there is none.
 """
 
 import json
@@ -228,8 +233,8 @@ class _Loader:
         if not isinstance(members.value, list):
             self._add_problem(item.node.line_at(("items",)), render_path(path), "expected a list of objects")
             return []
-        # The items may leave out apiVersion and kind. A list may have another apiVersion than the stored kind
-        # (a view, such as autoscaling/v1), and its items then have that version too.
+        # The items may leave out apiVersion and kind, and then inherit the list's. That may be a "view": an
+        # API version other than the one in which the kind is stored, such as autoscaling/v1.
         resource = kind and (view_for(item.data.get("apiVersion"), kind.kind) or kind)
         implied = {"apiVersion": resource.api_version, "kind": resource.kind} if resource else {}
         if is_custom_list:
@@ -346,6 +351,8 @@ def _is_independent(root: TreeNode, path: TreePath, violation: Violation, undeco
 
     For a misspelt `comand`, this avoids a second error that `command` is missing.
     """
+    # FieldValueNotFound is a reference to something that the object lacks, such as a volume. What is referred
+    # to, or a missing field, may be among the undecoded fields.
     if violation.reason == "FieldValueNotFound" or root.at(path) is None:
         return False
     return not any(path[: len(bad)] == bad or bad[: len(path)] == path for bad in undecoded)
@@ -355,6 +362,7 @@ def _as_created(obj: kinds.ApiObject) -> kinds.ApiObject:
     """Returns a copy of the object as a create would store it, for validation."""
     trial = copy_of(obj)
     set_defaults(trial)
+    # These are placeholders for what the server would choose. `name_suffix` completes a generateName.
     return prepare_create(trial, now_ns=0, uid="0", name_suffix="00000")
 
 
@@ -377,7 +385,10 @@ def with_quoting_hint(message: str, node: TreeNode | None) -> str:
 
 
 def _parse_path(path: str) -> TreePath:
-    """Parses a violation's path, such as `spec.containers[0].limits[cpu]`."""
+    """Parses a violation's path, such as `spec.containers[0].limits[cpu]`.
+
+    A `MapKey` is a string that is printed in brackets again, and not after a dot.
+    """
     steps: list[str | int] = []
     for found in _STEP.finditer(path):
         name, bracket = found.groups()

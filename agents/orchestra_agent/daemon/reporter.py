@@ -1,7 +1,8 @@
 """Reports what happens to the node and its pods, both to the master and to the node's on-disk store.
 
-The pods' workers and the agent's other components call `NodeReporter`. It queues the reports in the outbox of
-the session, which is the agent's gRPC stream to the leading master.
+Each pod has a "worker", which starts and stops its containers. The workers and the agent's other components
+call `NodeReporter`. It queues the reports in the outbox of the session, which is the agent's gRPC stream to
+the master that runs the controllers. An `EventCorrelator` builds Kubernetes Events, and counts repetitions.
 """
 
 from typing import Protocol
@@ -46,7 +47,10 @@ class NodeReporter:
 
     @property
     def connected(self) -> bool:
-        """Whether a master is connected, which can confirm that no node routes to a deleted pod."""
+        """Whether a master is connected.
+
+        Only then does a deleted pod wait for the master to confirm that no node sends it traffic any more.
+        """
         return self._parts.session.connected and not self.is_stopping
 
     def report(self, report: wire.PodReport) -> None:
@@ -57,10 +61,11 @@ class NodeReporter:
         if not self.is_stopping:
             parts.session.outbox.report(report)
             worker = parts.registry.get(report.uid)
+            # `finished` says that all of the pod's processes have ended and its resources are released.
             if worker is not None and not report.finished:
                 parts.store.save_pod(worker.pod, report.status)
         if report.status.phase in FINISHED:
-            # The pod's resources are free now, so a deferred in-place resize may fit.
+            # The pod has succeeded or failed, which frees its resources. A deferred in-place resize may fit.
             parts.allocatable.retry_resizes()
 
     def record(self, about: core.Pod | core.Service | None, event: instructions.RecordEvent) -> None:
@@ -83,6 +88,7 @@ class NodeReporter:
         parts = self._parts
         parts.registry.remove(uid)
         parts.allocatable.retry_resizes()
+        # This has the folder of the static pods' manifests read again, and their pods started or stopped.
         parts.static_pods.schedule_sync()
         if not self.is_stopping:
             parts.store.delete_pod(uid)

@@ -5,7 +5,8 @@ import os
 from collections.abc import Mapping
 from typing import Final
 
-# The name of the extension that marks an entry as Orchestra's.
+# An entry of a kubeconfig is a cluster, a user or a context. This name in an entry's `extensions` marks it as
+# written by Orchestra.
 MARK_NAME: Final = "orchestra.dev"
 
 

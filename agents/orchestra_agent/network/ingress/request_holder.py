@@ -6,8 +6,12 @@ holds that connection without reading from it, and asks the master to scale the 
 
 Once a pod listens, the agent releases the request: it splices the connection to a special frontend of
 HAProxy, which sends the request to a pod. So the agent needs no HTTP and no TLS, and pods see the proxy's
-usual source address. One `ConnectionGate` for each Service port decides when to release. `sleeping.py`
-creates the holder.
+usual source address. `sleeping.py` creates the holder.
+
+One `ConnectionGate` for each Service port decides when to release. It `is_shut` from the time when the
+Service is scaled to zero until a pod listens, and it `holds` new connections until HAProxy knows that pod
+too. The gates share one `HeldConnections`, which asks for the scaling up and holds at most HELD_MAX
+connections.
 
 HELD is the name of the folder with the backup sockets, and RELEASED that of the frontend's socket.
 `short_path` yields a path that fits the length limit of Unix sockets. A `ProxySide` is the asyncio protocol
@@ -60,7 +64,7 @@ class RequestHolder:
         self._open_gates: list[ConnectionGate] = []
         # The listening sockets, each by the key of the HAProxy backend to which it releases its requests.
         self._servers: dict[str, asyncio.Server] = {}
-        # The routes' hosts and the Service ports for which the sockets were created.
+        # The host names with their routing rules, and the Service ports, for which the sockets were created.
         self._sockets_made_for: tuple[Mapping[HostKey, routes.Host], frozenset[ServicePort]] = {}, frozenset()
         # The device and inode of the sockets' folder, which changes when the proxy's pod is replaced.
         self._folder_identity = (0, 0)
@@ -80,11 +84,13 @@ class RequestHolder:
         hidden = {}
         for port, service in services.items():
             if port not in self._gates:
+                # A connection whose client has closed its direction counts as abandoned.
                 self._gates[port] = ConnectionGate(
                     self._held_connections, service, self._changed, waits_for_half_closed=False
                 )
             gate = self._gates[port]
             endpoints = desired.endpoints.get(port, frozenset())
+            # The gate probes the endpoints from `sources`, the IP addresses from which HAProxy connects.
             gate.update(service in asleep and not endpoints, endpoints, desired.sources)
             if gate.is_shut:
                 hidden[port] = frozenset[tuple[str, int]]()
@@ -182,6 +188,7 @@ class _HeldRequest:
     async def _hold_and_release(self, transport: asyncio.Transport) -> None:
         """Holds the connection if the gate requires it, and then splices it to HAProxy's frontend."""
         gate = self._gate
+        # `hold` returns False if the request is refused, for example because it has waited too long.
         passes = gate is None or not gate.holds or await gate.hold(transport)
         try:
             await self._holder.connect(self._release_side)

@@ -3,6 +3,9 @@
 The garbage collector, the namespace controller and the autoscalers use it to list, watch, delete and scale
 such objects. Their schemas are unknown here, so only their metadata and their scale subresource are parsed.
 Each request has the headers AS_AGGREGATOR, which name the user system:kube-aggregator, as in Kubernetes.
+
+`ExtensionClient` is the master's HTTPS client for such servers, and an `ExtensionServer` is the address of
+one. `send` returns a whole response of at most `limit` bytes, and `lines` yields a response line by line.
 """
 
 import asyncio
@@ -36,7 +39,7 @@ _DISCOVERY_TIMEOUT_SECONDS: Final = 5.0
 _CALL_TIMEOUT_SECONDS: Final = 10.0
 # After a timeout, calls to that server fail at once for this long, so that they delay no controller.
 _FAIL_FAST_SECONDS: Final = 30.0
-# The most objects of one kind. The leading master keeps their metadata in memory for the garbage collector.
+# The limit on the number of objects of one kind, since the garbage collector keeps their metadata in memory.
 OBJECTS_MAX: Final = 100_000
 _PAGE_OBJECTS: Final = 500
 _PAGE_BYTES_MAX: Final = 8 << 20
@@ -87,7 +90,10 @@ class RemoteObject:
 
 
 class AggregatedApiClient:
-    """Offers the methods of `ObjectStore` that controllers need. Every method raises only ApiError."""
+    """Offers the methods that controllers need, modelled on `ObjectStore`, their API for all other objects.
+
+    Every method raises only ApiError.
+    """
 
     def __init__(self, remote: ExtensionClient) -> None:
         self._remote = remote

@@ -1,6 +1,9 @@
 """Kubernetes' CEL library of named string formats, as in `format.dns1123Label().validate(text)`.
 
-`overloads.py` explains the declarations at the end, and the `run` argument.
+`function` and `method` declare a CEL function by its name, parameter types, result type and implementation,
+and optionally by a function that computes its cost as Kubernetes counts it. An implementation's first
+argument, `run`, is the state of the evaluation. It also limits "work", Orchestra's own measure of time and
+memory. `Optional` is a CEL optional with a value, and NONE is the empty one.
 """
 
 import re
@@ -27,7 +30,7 @@ _BASE64: Final = re.compile(r"[A-Za-z0-9+/]++={0,2}")
 
 @dataclass(frozen=True, slots=True)
 class NamedFormat(Opaque):
-    """The result of `format.<name>()`."""
+    """The result of `format.<name>()`. It is `Opaque`: only this library's functions can inspect it."""
 
     type_name = FORMAT.name
     check: Check

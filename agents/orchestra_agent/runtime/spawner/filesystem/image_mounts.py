@@ -3,6 +3,8 @@
 `rootfs` calls this between fork and exec. To "stage" a mount is to make it in a scratch directory, possibly
 before the container is known, and to move it into the container's root later. To "mask" a path is to hide it
 under an empty mount. `NodeRootfs` and `PodRootfs` have the mounts that are prepared for the node and the pod.
+`config` describes the container's process, and `security` is the part of it with the user and the privileges.
+`pod.path` is the directory on the node with the files that the containers of the pod share.
 
 Source: containerd's default mounts and those of its CRI plugin; the OCI runtime specification, "Default
 Devices".
@@ -57,7 +59,8 @@ def stage(node: NodeRootfs, first_id: int = 0) -> None:
     try:
         devices.make_devices(dev)
     except PermissionError:
-        # Creating devices is not allowed in a user namespace.
+        # Creating devices is not allowed in a user namespace. Instead, this bind-mounts the node's standard
+        # devices into the `dev` below the directory that it is given.
         devices.bind_devices(os.path.dirname(dev))
     # `masked` lists /proc/kcore if the kernel has it. Otherwise this link would dangle.
     if "/proc/kcore" not in node.masked:
@@ -85,11 +88,13 @@ def mount_all(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> list[M
     """
     security = security_of(config)
     volumes = {os.path.normpath(f"/{target.lstrip('/')}") for _, target, *_ in config["mounts"]}
+    # These are the paths that the image declares with VOLUME.
     volumes.update("/etc" for path in config["image_volumes"] if path.strip("/") == "etc")
     _mount_sys(node, security)
     shm = _mount_dev(node, pod, security)
     deferred = _mount_etc_files(node, pod, volumes, security["read_only"])
     if "/dev" in volumes and "/dev/shm" not in volumes:
+        # The argument `volume` is the directory that the source of the mount must not leave.
         deferred.append(MountSpec(shm, "/dev/shm", read_only=False, volume=shm))
     return deferred
 
@@ -103,6 +108,7 @@ def _mount_dev(node: NodeRootfs, pod: PodRootfs, security: SecuritySettings) -> 
     mount(shm, f"{root}/dev/shm", "", MS_BIND)
     if not pod.host_ipc:
         mount("", f"{root}/dev/shm", "", MS_BIND | MS_REMOUNT | MS_NOSUID_NODEV_NOEXEC)
+    # These are the paths of further devices of the node that the container is given.
     for path in security["devices"]:
         devices.bind_device(root, path, path)
     if security["privileged"]:
@@ -117,7 +123,8 @@ def _mount_sys(node: NodeRootfs, security: SecuritySettings) -> None:
         # read-only for privileged containers too.
         mount("sysfs", f"{root}/sys", "sysfs", MS_NOSUID_NODEV_NOEXEC)
     except PermissionError:
-        # A container under Pod Security must not get the node's /sys.
+        # `confined` says that the pod's namespace enforces a level of Pod Security. Such a container must not
+        # get the node's /sys.
         if security["confined"]:
             raise
         # A user namespace may mount sysfs only for its own network namespaces.
@@ -126,6 +133,8 @@ def _mount_sys(node: NodeRootfs, security: SecuritySettings) -> None:
         return
     if not security["privileged"]:
         mount("", f"{root}/sys", "", MS_BIND | MS_REMOUNT | MS_RDONLY | MS_NOSUID_NODEV_NOEXEC)
+    # `unmasked` is procMount: Unmasked. `masked` has the paths that are masked for all containers, and
+    # `masked_in_images` has more paths in /sys for those that run an image.
     if not security["unmasked"]:
         for path in (*node.masked, *node.masked_in_images):
             if path.startswith("/sys/") and os.access(root + path, os.F_OK):
@@ -142,6 +151,7 @@ def _mount_etc_files(
     root = node.mount_point
     deferred = []
     is_plain = "/etc" not in volumes and _has_type(stat.S_IFDIR, f"{root}/etc")
+    # `path` is in the container, and `source` is on the node. ETC_FILES are hosts, hostname and resolv.conf.
     for path, source in pod.files_of_images().items():
         if path in volumes:
             continue
