@@ -30,11 +30,13 @@ async def _run(session: Session) -> int:
     if not session.arguments:
         raise UsageError("NAME is required for run")
     name, *rest = session.arguments
+    # The trailing arguments are those after `--`.
     words = [*rest, *(session.trailing_arguments or [])]
     if not (options.image or words or options.overrides):
         raise UsageError("nothing to run: give a command after --, or --image")
     # Without an image there is no entrypoint that could take arguments.
     as_command = options.command or not options.image
+    # The module `generated` builds API objects and their parts from the values of flags.
     new_pod = generated.pod(
         name,
         session.namespace,
@@ -69,12 +71,13 @@ async def _run(session: Session) -> int:
     if attaches:
         return await _run_attached(session, obj)
     changes.report(obj, "created")
+    # This prints the pod itself if -o asks for it.
     changes.finish()
     return 0
 
 
 async def _run_attached(session: Session, pod: core.Pod) -> int:
-    """Attaches until the container ends. Returns its exit code with --restart=Never, else 0."""
+    """Attaches until the container ends. Returns its exit code with --restart=Never, if known, else 0."""
     options = session.options
     metadata = pod.metadata
     try:
@@ -89,6 +92,7 @@ async def _run_attached(session: Session, pod: core.Pod) -> int:
     finally:
         if options.rm:
             await session.client.delete(POD, metadata.namespace, metadata.name, uid=metadata.uid)
+            # A hint goes to standard error, unless --quiet is given.
             session.hint(f'pod "{metadata.name}" deleted from {metadata.namespace} namespace')
     if exit_code is None or pod.spec.restartPolicy != "Never":
         return 0
@@ -158,6 +162,7 @@ COMMANDS = (
         orchestra run -it --rm shell -- bash
         """,
         _run,
+        # The arguments after `--` are a command for the container.
         takes_command=True,
     ),
 )

@@ -10,6 +10,17 @@ match conditions (`orchestra.objects.expressions`).
 Start reading at `environment.py`. `compiler/` turns an expression into a Python function, and `library/` has
 the functions that expressions can call. The first `compile` loads both, and the first regular expression
 loads the RE2 library. docs/cel.md explains which parts are third-party libraries.
+
+Among the exported names:
+
+- AUTHORIZER and RESOURCE_CHECK are the CEL types of Kubernetes' `authorizer` variable and of its checks on
+  resources. An `Authorizer` answers an `AccessCheck` with an `AccessDecision`.
+- CALL_COST_MAX limits one expression (`CostLimitExceeded`), and REQUEST_COST_MAX all expressions of one
+  object or admission policy together (`OutOfBudget`). QUICK_COST is a budget that is small enough for the
+  event loop. Cost estimates assume that a value without a size limit in its schema has REQUEST_BYTES_MAX.
+- `escape` returns the name by which expressions refer to a property of a schema.
+- `Optional` is CEL's optional value, and NONE the empty one. `Lazy` is an object whose fields are computed at
+  their first use.
 """
 
 from orchestra.objects.cel.authorizer import (

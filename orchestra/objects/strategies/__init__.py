@@ -1,6 +1,8 @@
-"""The behavior that is specific to each kind: defaults, validation, table columns, `describe` and field docs.
+"""The behavior that is specific to each kind of API object.
+
+That is its defaults, validation, table columns, field documentation and the output of `orchestra describe`.
 
 Start with `strategy.py`, which defines the base class `Strategy` and documents its hooks. Each other module
-is named after a kind, and has an instance `STRATEGY`. `strategy_of(kind)` imports the module when it is first
-needed.
+is named after a kind, and has an instance `STRATEGY`. `strategy_of(kind)` in `strategy.py` imports the module
+when it is first needed.
 """

@@ -65,7 +65,9 @@ def unavailable_volume_warning(path: str, field: str) -> Violation:
     return Violation(f"{path}.{'storageOS' if field == 'storageos' else field}", _REMOVED_VOLUMES[field])
 
 
-def annotation_warnings(template: core.Pod | core.PodTemplateSpec, path: str) -> Iterator[Violation]:
+def deprecated_annotation_warnings(
+    template: core.Pod | core.PodTemplateSpec, path: str
+) -> Iterator[Violation]:
     """Warns of each deprecated annotation, unless the pod also has the field that replaces it."""
     spec = template.spec
     contexts = {each.name: each.securityContext for each in (*spec.initContainers, *spec.containers)}

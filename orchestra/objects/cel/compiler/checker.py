@@ -4,6 +4,10 @@
 (types of the kind "parameter"), which are inferred by unification. A "fold" is the loop to which a macro such
 as `all` or `map` expands; `tree.py` describes the kinds of nodes.
 
+A `CelType` has a `kind`, a `name`, and its type arguments in `params`. It `is_generic` if it is or contains a
+type variable, and its `size` counts the types that it consists of. The kind "opaque" is for a library's types
+without fields, and "type" is the type of a type. An `Issue` is an error's character offset and its message.
+
 Source: https://github.com/google/cel-spec/blob/v0.24.0/doc/langdef.md#gradual-type-checking
 """
 
@@ -231,6 +235,7 @@ class _Checker:
             node.args = []
             return self._variables[name]
         if name in TYPE_NAMES:
+            # The name of a type is a constant in an expression such as `type(self) == string`.
             node.kind = "const"
             node.name = name
             node.value = TypeValue(name)
@@ -241,6 +246,7 @@ class _Checker:
     def _check_field(self, node: ExprNode, name: str, *, optional: bool = False) -> CelType:
         """Checks a field selection, and returns the field's type. `optional` is for `a.?b`."""
         operand = self.check(node.args[0])
+        # OPTIONAL_NAME is the `name` of every type `optional(T)`.
         if operand.name == OPTIONAL_NAME:
             operand = operand.params[0]
             optional = True

@@ -1,7 +1,8 @@
 """Field documentation for the nested messages of a pod's status.
 
 `orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself.
+name. The field name "" describes the message itself. Fields that are missing here are described in `spec.py`,
+or by a text that all messages share.
 """
 
 from collections.abc import Mapping

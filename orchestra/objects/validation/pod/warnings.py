@@ -1,8 +1,9 @@
 """Finds mistakes in pod specs that are valid, but will not work as their author probably expects.
 
 The strategies (the API's rules for each kind) of Pods and workloads return these warnings, and the API and
-the command line show them. A warning is a `Violation` too: a field's path and a message. The functions
-`restrictions.ignored_*` yield the settings that Kubernetes honors and Orchestra ignores.
+the command line show them. A warning is a `Violation` too: a field's path and a message. The API shows only
+the message of a `WarningWithoutPath`, as Kubernetes does. The functions `restrictions.ignored_*` yield the
+settings that Kubernetes honors and Orchestra ignores.
 
 Source: Kubernetes, pkg/api/pod/warnings.go.
 """
@@ -18,7 +19,7 @@ from orchestra.objects.pods.token_volume import encode_for_cache
 from orchestra.objects.quantity import parse_quantity
 from orchestra.objects.validation.addresses import ip_warnings
 from orchestra.objects.validation.deprecations import (
-    annotation_warnings,
+    deprecated_annotation_warnings,
     node_label_warnings,
     unavailable_volume_warning,
 )
@@ -51,9 +52,10 @@ _PORTS_COMPARED_MAX = 16
 def template_warnings(template: core.Pod | core.PodTemplateSpec, path: str) -> Iterator[Violation]:
     """Yields the warnings about a pod (`path` is ""), or about the pod template at `path`."""
     prefix = f"{path}." if path else ""
-    yield from annotation_warnings(template, f"{prefix}metadata.annotations")
+    yield from deprecated_annotation_warnings(template, f"{prefix}metadata.annotations")
     for key, warning in restrictions.ignored_annotations(template):
         yield Violation(f"{prefix}metadata.annotations[{key}]", warning)
+    # The encoding replaces the token volume's random name, so that all pods of a template have equal bytes.
     data = encode_for_cache(template.spec)
     if len(data) > _CACHED_BYTES_MAX or _has_warnings(data):
         yield from _spec_warnings(template.spec, f"{prefix}spec")
@@ -131,6 +133,7 @@ def _volume_warnings(volume: core.Volume, path: str) -> Iterator[Violation]:
     for field, _ in source.ListFields():
         if field.name not in _SUPPORTED_VOLUMES:
             yield unavailable_volume_warning(path, field.name)
+    # The volume's files overlap if their paths are equal, or if one is a parent directory of another.
     yield from overlap_warnings(volume, path)
     claim = source.ephemeral.volumeClaimTemplate.spec
     yield from fractional_byte_warnings(
@@ -206,6 +209,7 @@ def _security_warnings(spec: core.PodSpec, container: core.Container, path: str)
     if run_as_non_root and context.HasField("runAsUser") and context.runAsUser == 0:
         message = "the container may not run as root, and runAsUser is 0: it cannot start"
         yield Violation(f"{path}.securityContext", message)
+    # The effect of an unknown capability. A container without an image runs a program of the node itself.
     effect = "it has no effect" if container.image else "the container cannot start"
     for field, warning in restrictions.ignored_in_container(container):
         yield Violation(f"{path}.{field}", warning)

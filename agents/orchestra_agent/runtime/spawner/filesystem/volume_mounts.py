@@ -4,13 +4,17 @@ A missing mount point is created in the container's writable layer, or in the vo
 directory is one of the node's and read-only, that directory is "mirrored": a small tmpfs covers it, shows
 each of its entries (by bind mounts; symlinks are copied), and has room for mount points.
 
-In a `MountSpec`, `in_image` means that the container's root is an image and not the node's own files, and
-`follows_host` is mountPropagation HostToContainer. Its `kind` is one of these:
+A `MountSpec` mounts the path `source` at `target`. The source is the volume's directory, `volume`, or a path
+in it. `in_image` means that the container's root is an image and not the node's own files, and `follows_host`
+is mountPropagation HostToContainer. `is_recursive` means that `read_only` also applies to the mounts below
+the source. `flags` may have MS_NOSUID, MS_NODEV and MS_NOEXEC. Its `kind` is one of these:
 
 - "node" for a hostPath, and "remote" for a file system that is mounted for the pod;
 - "disk" and "memory" for an emptyDir;
-- "files" and "secrets" for volumes whose files the agent writes, and "token" for the service account token;
-- `image_volumes.KIND` for a VOLUME that the image declares.
+- "files" for a volume whose files the agent writes, such as a ConfigMap, and "secrets" if such a volume
+  contains a Secret or a token;
+- "token" for the automatically mounted service account token;
+- `image_volumes.KIND` for a VOLUME that the image declares, and "" for a pod's volume of the type `image`.
 """
 
 import contextlib
@@ -74,7 +78,10 @@ class _MountedVolume:
 
 
 def mount_all(sources: Sequence[tuple[int, MountSpec]]) -> None:
-    """Mounts the result of `open_sources` in this process's root, and closes the sources. Raises: OSError."""
+    """Mounts volumes in this process's root, and closes their descriptors. Raises: OSError.
+
+    `sources` has an open descriptor of each mount's source, in the order in which they are to be mounted.
+    """
     wanted = []
     for fd, mount in sources:
         if mount.kind == image_volumes.KIND:
@@ -116,6 +123,7 @@ def _set_options(mounted: _MountedVolume) -> None:
     if add or clear:
         syscalls.change_mount(opened, add=add, clear=clear)
     if flags := mount.flags | (MS_RDONLY if mount.read_only and mount.is_recursive else 0):
+        # This adds the flags to the mount and to all mounts below it.
         syscalls.restrict_mounts(opened, mounted.path, flags)
 
 
@@ -135,8 +143,8 @@ def _prepare_mount_point(
             raise NotADirectoryError(
                 errno.ENOTDIR, f"a {wanted} cannot be mounted at {mount.target}, which is a {found}"
             )
-        # An image's VOLUME inside a persistent volume is skipped if the path has data. Before version 0.5.0
-        # the program wrote there, and its data must not seem to be lost.
+        # An image's VOLUME inside a persistent volume is skipped if the path has data. Before Orchestra 0.5.0
+        # the container's program wrote there, and a mount would hide that data.
         is_persistent = (
             above is not None and above.mount.kind in ("node", "remote") and not above.mount.read_only
         )
@@ -269,7 +277,10 @@ def _make(target: str, is_directory: bool) -> None:
 
 
 def mirror_read_only(directory: str, mount_point: str) -> None:
-    """Mirrors a directory with read-only entries, as a root without overlayfs. Raises: OSError."""
+    """Mirrors a directory with read-only entries. Raises: OSError.
+
+    The result serves as a container's root where overlayfs cannot be used.
+    """
     mirror(directory, mount_point)
     syscalls.mount_read_only(mount_point)
     syscalls.mount(
