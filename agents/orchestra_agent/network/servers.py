@@ -5,6 +5,8 @@ its pod CIDR. The announcer replies to ARP and NDP for the addresses of LoadBala
 creates and configures `NetworkServers`. The code of each server is imported only on nodes that need it.
 
 A *frontend* is an address and port that the node's nftables rules (`KernelServices`) translate to a target.
+A `NetworkLayout` is the node's network configuration, with an entry in `families` for each IP family. The
+`catalog` has the Services that the node knows, and DNS_SERVICE is the key of kube-system/kube-dns in it.
 """
 
 import asyncio
@@ -42,7 +44,8 @@ class NetworkServers:
     """Runs the DNS server and the LoadBalancer announcer while the node has a pod network.
 
     `record_event` records an Event about a Service. The announcer calls `on_peer_silent` when another node
-    seems to have become unreachable.
+    seems to have become unreachable. The "load balancer pool" is the address ranges from which the control
+    plane assigns addresses to LoadBalancer Services.
     """
 
     def __init__(
@@ -86,7 +89,8 @@ class NetworkServers:
         if service is not None and service.spec.type == "LoadBalancer":
             self._has_load_balancer.set()
         if key == DNS_SERVICE and self._dns_ports:
-            # The cluster IP of kube-dns may have changed, so its rules are computed again.
+            # The cluster IP of kube-dns may have changed, so its rules are computed again. "Extra" frontends
+            # are those that do not come from a Service, and DNS_SERVER is the name of this set of them.
             self._rules.set_extra_frontends(DNS_SERVER, self._dns_frontends)
 
     async def configure(self, layout: NetworkLayout | None, cluster: wire.ClusterNetwork) -> None:
@@ -132,7 +136,8 @@ class NetworkServers:
         if not netns.pod_network.is_rootless:
             return await self._runtime.dns_sockets(host)
         # An agent that is not root has its pod network in a separate network namespace. The spawner is not in
-        # that namespace, so the agent holds the sockets itself.
+        # that namespace, so the agent holds the sockets itself. `in_pod_network` runs `bind` in there, and
+        # `bind` keeps the sockets in the given dict for the next call.
         udp, tcp = netns.in_pod_network(dns_sockets.bind)(self._rootless_dns_sockets, host)
         return socket.socket(fileno=udp), socket.socket(fileno=tcp)
 
@@ -141,17 +146,20 @@ class NetworkServers:
         return dns_frontends(layout, self._dns_ports, self._catalog.service(DNS_SERVICE))
 
     def set_can_serve(self, can_serve: bool) -> None:
-        """Sets whether this node can forward packets to pods. If not, other nodes announce its addresses."""
+        """Sets whether this node can forward packets to pods. If not, it leaves announcing to other nodes."""
         self._can_serve = can_serve
         if self._announcer is not None:
             self._announcer.set_can_serve(can_serve)
 
     def _is_healthy(self) -> bool:
+        # `error` is why the last update of the nftables rules failed, or "".
         return self._can_serve and not self._rules.error
 
     def start(self, supervisor: Supervisor, synced: asyncio.Event) -> None:
         """Starts a task for each server. `synced` is set once the control plane has sent all Services."""
+        # The supervisor restarts a task that crashes.
         supervisor.start("dns", lambda: self._run_dns(synced))
+        # This deletes outdated conntrack entries after the DNS server's frontends have changed.
         supervisor.start("dns-flows", self._rules.delete_stale_dns_flows)
         if not netns.pod_network.is_rootless:
             supervisor.start("load-balancers", lambda: self._run_with_gateway(self._serve_load_balancers))
@@ -168,6 +176,7 @@ class NetworkServers:
             if self._gateway is None:
                 await gateway_changed
             else:
+                # Waits until one of the two finishes, and cancels the other.
                 await first_of(gateway_changed, serve())
 
     async def _serve_dns(self) -> None:

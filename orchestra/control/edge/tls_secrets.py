@@ -1,7 +1,7 @@
 """Validates TLS Secrets, and converts them into certificates that the nodes' HTTP proxy can load.
 
-The leader's controllers of Ingresses, Gateways and certificates share one `TlsSecrets`, which caches the
-results.
+The controllers of Ingresses and Gateways, and the one that issues their certificates automatically, share one
+`TlsSecrets`, which caches the results.
 """
 
 import base64

@@ -1,9 +1,10 @@
 """Evaluates the health of pods, workloads, nodes and volume claims, without I/O.
 
-The dashboard's overview and the explanations of `orchestra why` use the results. The states are:
+The dashboard's overview uses the results, and so does `orchestra why`, the command that explains what is
+wrong with an object. The states are:
 
     WELL      as desired
-    BUSY      making progress: starting, rolling out, or being copied
+    BUSY      making progress: starting, rolling out, or copying a volume's data
     BAD       needs attention
     IDLE      intentionally inactive: completed, scaled to zero, or cordoned
     LEAVING   being deleted
@@ -53,6 +54,7 @@ class Health(NamedTuple):
 
 def of_pod(pod: core.Pod, now_ns: int) -> Health:
     """Evaluates a pod. The status is the one that `get pods` shows, unless that would hide a problem."""
+    # The values behind the columns of `get pods`. The last one is the time of the latest restart.
     status, _, restarts, restarted_ns = summary_of(pod)
     status = sys.intern(status)
     phase = pod.status.phase
@@ -64,10 +66,12 @@ def of_pod(pod: core.Pod, now_ns: int) -> Health:
         if restarts > 1 and now_ns < restarted_ns + STEADY_NS:
             return Health(BAD, "Restarting", restarted_ns + STEADY_NS)
         return Health(WELL, status)
+    # The control plane has set the pod to not ready because it has lost contact with the pod's node.
     if is_marked_node_lost(pod):
         return Health(BAD, "NodeLost")
     if status == "SchedulingGated":
         return Health(BUSY, status)
+    # This is the message of the condition PodScheduled, if that is False.
     if not pod.spec.nodeName and unscheduled_message(pod):
         return Health(BAD, "Unschedulable")
     # A status such as "Init:1/2" shows normal progress.
@@ -100,6 +104,7 @@ def of_workload(
         return _of_job(obj, pods)
     if isinstance(obj, batch.CronJob):
         return _of_cron_job(obj, pods, child_jobs)
+    # `wanted` is the desired number of pods, and `complete` says that the rollout has finished.
     progress = progress_of(obj)
     ready = pods.get(WELL, 0)
     ready_text = f"{ready} of {progress.wanted} ready"
@@ -196,9 +201,9 @@ def of_node(node: core.Node) -> Health:
 
 
 def copies_of(volume: storage.PersistentVolume) -> Copies:
-    """Returns the record of a volume's replica and snapshots.
+    """Returns the record of a volume's copy on another node and of its snapshots, from its annotation.
 
-    A corrupt record counts as empty here. `orchestra doctor` reports it.
+    A corrupt record counts as empty here. `orchestra doctor`, which checks a cluster for faults, reports it.
     """
     try:
         return read_copies(volume)
@@ -216,7 +221,8 @@ def of_claim(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVol
     # Findings are the faults that `orchestra doctor` reports.
     if any(volume_findings([volume])):
         return Health(BAD, "At risk")
-    # The copy, move or restore that is in progress.
+    # The copy, move or restore that is in progress. Only volumes that Orchestra has provisioned on a node
+    # have a `node_of`. `title` describes the task, as in "move to n2".
     task = copies_of(volume).task if volumes.node_of(volume) else None
     if task is not None:
         return Health(BUSY, title(task).capitalize())

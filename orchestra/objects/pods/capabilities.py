@@ -1,4 +1,4 @@
-"""The names of Linux capabilities, for the agent, which applies them, and for the checks of pod specs."""
+"""The names of Linux capabilities, for validating pod specs and for starting containers on a node."""
 
 # In the kernel's order. Source: capabilities(7).
 CAPABILITIES = (

@@ -1,8 +1,8 @@
 """Decides what a user's update does to a workload that was scaled to zero because it was idle.
 
-Such a workload is said to sleep (docs/scale-to-zero.md). It has 0 replicas, and the annotation ASLEEP holds
-the number of replicas with which the next connection wakes it. The object store calls this module for updates
-and for server-side apply.
+Such a workload is said to sleep (docs/scale-to-zero.md). It has 0 replicas, and the next connection to it
+"wakes" it: scales it up again. The annotation ASLEEP holds the number of replicas for that, which
+`waking_replicas` reads. The object store calls this module for updates and for server-side apply.
 """
 
 import json
@@ -19,7 +19,10 @@ _EMPTY: Final[dict[str, Any]] = {}
 
 
 def sets_zero_replicas(manifest: Any) -> bool:
-    """Whether an applied manifest explicitly sets 0 replicas, and is not an export of a sleeping workload."""
+    """Whether an applied manifest explicitly sets 0 replicas.
+
+    A manifest that was saved from a sleeping workload, as by `get -o yaml`, does not count.
+    """
     with suppress(AttributeError):
         annotations = manifest.get("metadata", _EMPTY).get("annotations") or _EMPTY
         return bool(manifest.get("spec", _EMPTY).get("replicas") == 0 and annotations.get(ASLEEP) is None)
@@ -34,7 +37,8 @@ def update_sleep_state(new: "ScalableObject", old: "ScalableObject") -> None:
     because `rollout undo` also replaces the annotations.
     """
     annotations = new.metadata.annotations
-    # The write path sets the annotation to STAYS_DOWN when a user explicitly asks for 0 replicas.
+    # When a user explicitly asks for 0 replicas, by `scale` or by server-side apply, the store first sets the
+    # annotation to the marker STAYS_DOWN. That value is never stored.
     if new.spec.replicas or annotations.get(ASLEEP) == STAYS_DOWN or _applies_zero_replicas(new, old):
         annotations.pop(ASLEEP, None)
     elif new.spec.template != old.spec.template:

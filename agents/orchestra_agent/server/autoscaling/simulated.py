@@ -1,6 +1,7 @@
-"""Computes the CPU and memory counters of simulated containers, from a load that a test or a benchmark sets.
+"""Computes the CPU and memory usage of simulated containers, from a load that a test or a benchmark sets.
 
-The simulated agents of `simulation` use it in place of `sampler.py`, to feed HorizontalPodAutoscalers.
+The package `orchestra_agent.simulation` has agents that only pretend to run containers. They use this module
+in place of `sampler.py`, which measures real containers, to feed HorizontalPodAutoscalers.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -11,7 +12,8 @@ from orchestra_agent.server.autoscaling.load_watch import SAMPLE_NS, ContainerSa
 
 # Takes a pod and a container's name, and returns the current usage: CPU in millicores, and memory in bytes.
 LoadFunction = Callable[[core.Pod, str], tuple[int, int]]
-# A running container: its pod, its name, the number of its start, and its start time in Unix nanoseconds.
+# A running container: its pod, its name, a number that grows with each restart, and its start time in Unix
+# nanoseconds.
 SimulatedContainer = tuple[core.Pod, str, int, int]
 
 
@@ -21,11 +23,12 @@ def idle(pod: core.Pod, container: str) -> tuple[int, int]:
 
 
 class SimulatedSampler:
-    """A `reporter.LoadSampler` that integrates a load over time.
+    """Integrates a load over time. It implements `reporter.LoadSampler`, the source of containers' usage.
 
     `running` returns the running containers of the pod with a given uid.
     """
 
+    # How long the caller waits between two calls of `sample`.
     pause_ns = SAMPLE_NS
 
     def __init__(
@@ -38,7 +41,10 @@ class SimulatedSampler:
         self._last: Samples = {}
 
     async def sample(self, uids: Sequence[str]) -> Samples:
-        """Returns the counters, assuming that the current load has applied since the last sample."""
+        """Returns each container's total CPU time and current memory, by pod uid and container name.
+
+        It assumes that the current load has applied since the last sample.
+        """
         then_ns = self._at_ns
         self._at_ns = self._clock.monotonic_ns()
         found: dict[str, dict[str, ContainerSample]] = {}

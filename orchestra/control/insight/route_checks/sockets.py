@@ -1,8 +1,9 @@
 """Asks the agents on which TCP ports their pods listen, and caches the answers.
 
-The diagnosis of why a site is down uses this to check a Service's targetPort (`services.py`). A container's
-`ports` are only a declaration: a server may listen on a port that is not declared, or fail to listen on one
-that is. So the diagnosis relies on the sockets in the pod's network namespace.
+The diagnosis of why an Ingress or a Gateway route fails uses this to check a Service's targetPort
+(`services.py`). A container's `ports` are only a declaration: a server may listen on a port that is not
+declared, or fail to listen on one that is. So the diagnosis relies on the sockets in the pod's network
+namespace.
 """
 
 import asyncio
@@ -40,8 +41,9 @@ class PodSockets(NamedTuple):
 class SocketCache:
     """The latest answer for each pod. Agents older than 0.6.0 do not answer.
 
-    `hub` has the leader's sessions with the connected agents. The loops here can be long, so they yield to
-    the event loop whenever the time budget of long responses is spent (`yield_if_due`).
+    `hub` has a "session", an open gRPC stream, with the agent of each connected node. The loops here can be
+    long, so they call `yield_if_due(for_response=True)`. That lets other tasks run once the work on API
+    responses has used up its share of the current event loop iteration.
     """
 
     def __init__(self, hub: AgentHub, clock: Clock) -> None:
@@ -92,6 +94,7 @@ class SocketCache:
 
     async def _ask(self, session: AgentSession, pods: Sequence[PodId]) -> None:
         time_ns = self._clock.wall_ns()
+        # The query for resource usage can also ask for sockets. The report is None if the agent is too slow.
         report = await self._hub.usage_queries.ask_sockets(session, [pod.uid for pod in pods])
         answers = {} if report is None else {each.uid: each for each in report.sockets}
         for pod in pods:

@@ -6,8 +6,12 @@ once, instead of each pod. A group that fits "releases" one pod at a time to the
 pod costs one attempt, however many pods wait.
 
 A pod's "key" is its namespace/name. A "pass" checks all groups that some changes may have helped. It may take
-several calls of `pods_to_retry`, which the scheduler makes once in each round. The "view" is the scheduler's
-model of the cluster, and its `openings` is a log of the changes that may have freed capacity.
+several calls of `pods_to_retry`, which the scheduler makes between its scheduling attempts.
+
+The `SchedulingCycle` runs the filters and scores. Its `fits` says whether any node passes all filters, and
+its `choose` picks a node or reports the `reasons` why none fits. Its `view` is the scheduler's model of the
+cluster. The view's `version` grows with each change that may affect a filter, and its `openings` is a log of
+the changes that may have freed capacity. "Rules" are pod affinity, anti-affinity and topology spread.
 """
 
 from collections.abc import Callable, Iterator
@@ -23,7 +27,7 @@ from orchestra.control.scheduling.model.pod_shape import PodShape, without_inter
 # One call of `pods_to_retry` checks groups for about this long at most.
 SLICE_NS: Final = 3 * NS_PER_MS
 # After a pass that took several calls, the next pass waits for REST_FACTOR times its duration, and at most
-# for REST_LIMIT_NS. This keeps thousands of different unschedulable pods from using all of the leader's CPU.
+# for REST_LIMIT_NS. This keeps thousands of different unschedulable pods from using all of the process's CPU.
 REST_FACTOR: Final = 4
 REST_LIMIT_NS: Final = 5000 * NS_PER_MS
 
@@ -74,11 +78,12 @@ class UnschedulablePods:
         return self._rest_until_ns if self._groups and self._version != self._cycle.view.version else None
 
     def add(self, key: str, rank: tuple[int, int], shape: PodShape) -> None:
-        """Adds a pod that has just been found unschedulable. `rank` is its (-priority, arrival)."""
+        """Adds a pod that was just found unschedulable. `rank` is its (-priority, order of arrival)."""
         self._remove_from_group(key)
         without_rules = without_inter_pod_rules(shape)
         is_excluded_by_rules = self._cycle.fits(without_rules)
         labels = shape.labels
+        # Drop what does not affect the outcome, such as labels that no rule reads, so that groups are large.
         shape = (
             self._cycle.view.topology.without_unread_labels(shape) if is_excluded_by_rules else without_rules
         )
@@ -112,7 +117,7 @@ class UnschedulablePods:
         return following
 
     def nodes_changed(self) -> None:
-        """Records that a node was added, removed or changed, so that the pods' messages may be outdated."""
+        """Records that a node was added, removed or changed, which may outdate the rejection reasons."""
         for group in self._groups.values():
             group.is_outdated = True
             self._to_check[group] = None
@@ -120,7 +125,8 @@ class UnschedulablePods:
     def pods_to_retry(self) -> Iterator[tuple[str, bool]]:
         """Yields (key, fits) for each pod to retry.
 
-        A pod that does not fit is retried to update its message, or to put it into another group.
+        A pod that does not fit is retried to update the reasons in its PodScheduled condition, or to put it
+        into another group.
         """
         view = self._cycle.view
         began_ns = self._now_ns()
@@ -143,6 +149,7 @@ class UnschedulablePods:
             self._spent_ns = 0
 
     def _check(self, group: _ShapeGroup) -> Iterator[tuple[str, bool]]:
+        # `anti_affinity_keys` are the label keys in the required anti-affinity terms of scheduled pods.
         if any(key in self._cycle.view.topology.anti_affinity_keys for key in group.dropped_label_keys):
             # A new anti-affinity rule tells the pods apart. Their next attempts put them into new groups.
             for key in list(group.pods):

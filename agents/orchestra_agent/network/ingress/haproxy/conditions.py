@@ -3,6 +3,11 @@
 Rules come from Ingresses and Gateway API routes (`Rule` in `routes_v1.proto`). A test is the text of one ACL
 without its name, and a rule matches if all its tests do. The variable txn.path holds the request's normalized
 path (see `paths.py`). `hosts.py` calls this module, which does no I/O.
+
+`escape_word` makes a text one word of HAProxy's configuration, and `quote_argument` quotes an argument of a
+sample fetch or a converter. `checked_text` rejects a text that is too long or has a null character, and
+`checked_token` also one that is not an HTTP token. They raise UnservableRule, which means that the proxy
+cannot serve the rule as it is written. Their second argument describes the text in that error.
 """
 
 from collections.abc import Callable
@@ -97,7 +102,11 @@ def widened_tests(rule: routes.Rule, is_rejected: Callable[[str], bool]) -> list
 
 
 def widened_prefix(path: routes.Match) -> str:
-    """Returns a prefix that all paths have which this match might accept."""
+    """Returns a prefix that all paths have which this match might accept.
+
+    That is the literal text with which a regular expression begins, or a plain path up to its first control
+    character.
+    """
     if path.type == routes.Match.PATTERN:
         return literal_prefix(path.value)
     return printable_prefix(unquote(path.value))

@@ -34,6 +34,7 @@ def capacity_of(node: core.Node | None) -> tuple[str, int] | None:
     allocatable = node.status.allocatable
     if any(label in labels for label in _CONTROL_PLANE_LABELS):
         return None
+    # `string` is the text of the Quantity, such as "3500m".
     cpu = amount_of("cpu", allocatable["cpu"].string) if "cpu" in allocatable else 0
     return labels.get(ZONE_LABEL, ""), cpu
 
@@ -51,8 +52,8 @@ def cpu_by_zone(capacities: Iterable[tuple[str, int]]) -> dict[str, int] | None:
 def add_hints(endpoints: Sequence[discovery.Endpoint], zone_cpus: Mapping[str, int] | None) -> Steps[str]:
     """Sets the zone hints of the ready endpoints in place. All endpoints have one Service and IP family.
 
-    This is a generator that pauses between batches. It returns "", or the reason why no hints can be set.
-    Without hints, every node uses all endpoints.
+    This is a generator (`Steps`) that yields between batches, so that its caller can let other tasks run. It
+    returns "", or the reason why no hints can be set. Without hints, every node uses all endpoints.
     """
     ready = [each for each in endpoints if each.conditions.ready]
     if not zone_cpus:
