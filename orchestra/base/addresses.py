@@ -7,9 +7,9 @@ and gives each of its nodes an address in 127.0.0.0/8.
 # A DNS name in every master's TLS certificate. Clients verify it instead of the master's address, which may
 # change.
 CLUSTER_TLS_NAME = "orchestra.cluster"
-# A node without a pod network serves Services in one block 127.<number>.0.0/16. These are the possible
-# numbers. They avoid 127.0 and 127.1, which other programs use, and the addresses of the nodes of
-# `orchestra up`.
+# If a node cannot give pods their own IP addresses (it has no "pod network"), its proxy listens for Services
+# at loopback addresses in one block 127.<number>.0.0/16. These are the possible numbers. They avoid 127.0 and
+# 127.1, which other programs use, and the addresses of the nodes of `orchestra up`.
 LOOPBACK_BLOCKS = range(128, 255)
 # A master that listens on 127.0.0.1 also listens on this address, which is then the endpoint of the Service
 # `kubernetes`. In a pod, 127.0.0.1 is the pod itself, but this address is routed to the pod's node. No node

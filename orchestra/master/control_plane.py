@@ -6,7 +6,8 @@ when this master wins. `leader/assembly.py` creates the runner.
 
 A term is one period of leadership of one master. Its guards are the comparisons that are added to each
 transaction, so that the store rejects the write once the term is over. An agent is Orchestra's kubelet, and
-the hub (`AgentHub`) holds the streaming session of each agent.
+the hub (`AgentHub`) holds the streaming session of each agent. A `Supervisor` runs named background tasks,
+and restarts those that crash.
 """
 
 import asyncio
@@ -105,10 +106,13 @@ class ControlPlane:
             settings,
             api_endpoints,
             authority,
+            # Runs commands on the nodes' agents that copy the data of volumes.
             None if api_endpoints is None else lambda commands: run_commands(self.hub, commands),
+            # Returns why given pods would not fit on a given node.
             self.scheduler.why_unplaced,
         )
-        # A workload that scales to zero shares its rate limit for Events with its ever-changing pods.
+        # A workload that scales to zero gets new pods each time that it starts. They share one rate limit for
+        # Events, so that their Events do not pile up.
         self.recorder.rate_limit_group = self.controllers.scale_to_zero_index.event_rate_limit_group
         self.hub: AgentHub = AgentHub(
             self.objects,
@@ -119,14 +123,16 @@ class ControlPlane:
             masters=masters,
             lease_ms=settings.node_lease_ms,
             eviction_grace_ms=settings.node_eviction_grace_ms,
-            service_use=self.controllers.service_use,
+            service_use=self.controllers.service_use,  # The demand for Services that can scale to zero.
             loads=self.controllers.context.loads,  # The measured load of pods, for autoscalers.
             space=self.scheduler.space,  # The nodes' disk space for new volumes.
             large_nodes=settings.large_nodes,
         )
-        # `rounds` paces the updates that go to all agents. In a burst, controllers create many pods at once.
+        # `rounds` sends the updates that go to all agents in batches. It is told whether there is a burst, in
+        # which controllers create many pods at once.
         self.hub.rounds.is_burst = self.controllers.context.bursts.is_active
-        # It loads and starts the controllers for Ingresses and Gateways ("the edge") with the first route.
+        # It loads and starts the controllers for Ingresses and Gateways ("the edge") when they are first
+        # needed. `hub.routes` delivers their HTTP routing rules to the agents.
         self.edge_loader = EdgeLoader(self.controllers.context, self.hub.routes)
         # Set when the queues hold so many keys of deleted objects that a new control plane is cheaper.
         self.needs_replacement = asyncio.Event()
@@ -141,10 +147,13 @@ class ControlPlane:
         self.informers.of(POD).before_list = self._prepare_for_pods
         # On standby, bursts of changes to pods are merged to save CPU.
         self.informers.of(POD).set_coalescing(is_on=True)
-        # NO_PART means that the handler needs no updates, so the informers may skip it for those.
+        # The last argument says which parts of an object the handler cares about. With NO_PART, the informers
+        # may skip it for updates.
         self.informers.subscribe_all(lambda kind: kind is not EVENT, self._count_deletion, NO_PART)
+        # Watches the tags of the built-in image registry, whose digests all agents get.
         supervisor.start("image-tags", self.hub.tags.run)
         supervisor.start("informers", self.informers.run)
+        # Keeps the scheduler's model of the cluster current while another master leads.
         supervisor.start("scheduler-view", self.scheduler.follow)
         # `forget` drops a task from the supervisor's status once the task has finished.
         supervisor.forget("scheduler-view")
@@ -158,6 +167,7 @@ class ControlPlane:
             if informer.kind.is_built_in and informer.kind is not POD:
                 await informer.synced.wait()
         for controller in self.controllers.controllers:
+            # Queues the keys of the controller's cached objects.
             await controller.prepare()
 
     def _count_deletion(self, old: ApiObject | None, new: ApiObject | None) -> None:
@@ -176,6 +186,7 @@ class ControlPlane:
         await self.informers.of(POD).catch_up(self.objects.store.revision)
         self.objects.guarded_store.guards = tuple(term.guards)
         revision = await self._retry(self.objects.newest_revision, "the newest revision")
+        # Reads by how much earlier leaders may have lengthened the leases of a large cluster's nodes.
         await self._retry(self.hub.lease_extension.load, "the duration of node leases")
         for informer in self.informers:
             if informer.kind.is_built_in:
@@ -197,10 +208,12 @@ class ControlPlane:
         self.scheduler.start(supervisor)
         supervisor.start("edge", self.edge_loader.run)
         await self._wait_for_ranges()
-        # The table of objects that all agents get. Revisions can be compared only within one cluster.
+        # `table` has the objects that all agents get. It needs the id because the store's revisions can be
+        # compared only within one cluster.
         self.hub.rounds.table.cluster = cluster
         if cluster:
             guards = self.objects.guarded_store.guards
+            # The time at which the store was last restored from a backup, or None.
             self.hub.restored_ns = await self._retry(
                 partial(last_restore_ns, self.objects, self.informers, guards, cluster),
                 "whether the store was restored",
@@ -226,6 +239,7 @@ class ControlPlane:
 
     def _report_unreadable(self, error: UnreadableObject) -> None:
         log.warning("an object cannot be read", why=error)
+        # The placeholder is an object of the same kind with only the name and the namespace.
         self.recorder.record(error.placeholder, "Warning", "Unreadable", error.message)
 
     async def _retry(self, operation: Callable[[], Awaitable[T]], description: str) -> T:
@@ -239,7 +253,7 @@ class ControlPlane:
                 await asyncio.sleep(backoff.next_ms() / 1000)
 
     async def _ensure_namespaces(self) -> None:
-        # With the ranges in place, the first Service of a new cluster gets its address when it is created.
+        # With the address ranges in place, a new cluster's first Service gets its address when it is created.
         await self._wait_for_ranges()
         await self.objects.ensure_namespaces()
 
@@ -248,6 +262,7 @@ class ControlPlane:
         cidrs = self.informers.of(SERVICE_CIDR)
         changed = asyncio.Event()
         cidrs.subscribe(lambda old, new: changed.set())
+        # KUBERNETES is the default ServiceCIDR's name.
         while self._needs_ranges and cidrs.get("", KUBERNETES) is None:
             changed.clear()
             await changed.wait()
@@ -313,7 +328,7 @@ class LeaderRunner:
         self.caches_filled = asyncio.Event()
 
     def actors(self) -> Sequence[ActorStatus]:
-        """Returns the status of the control plane's tasks, or nothing while another master leads."""
+        """Returns the status of the control plane's tasks ("actors"), or nothing if another master leads."""
         return self._supervisor.status() if self._supervisor is not None else ()
 
     async def run(self) -> None:
@@ -353,6 +368,7 @@ class LeaderRunner:
                 supervisor.forget("warming")
                 if self._standby is not None:
                     supervisor.start("standby", self._standby)
+                # `first_of` waits until one of its arguments finishes, and cancels the others.
                 await first_of(asyncio.wait((next_term,)), plane.needs_replacement.wait())
                 if has_won := next_term.done():
                     if self._standby is not None:
@@ -388,5 +404,6 @@ class LeaderRunner:
         self._leader_tasks(supervisor, plane.recorder)
         self._maintenance(plane, supervisor)
         if self._members is not None:
+            # Hands the leadership to another master if no agent can reach this one directly.
             supervisor.start("reach", partial(transfer_when_unreachable, plane.hub, self._members))
         await plane.run(supervisor, self._agents, self._cluster())

@@ -1,8 +1,9 @@
 """Assembles the gRPC services of a master (a control-plane server), and serves them on its API port.
 
 `master/run.py` creates the `ApiServer` and adds further services to it. Every master serves every service,
-but only the leading master has the `AgentHub` (the *hub*), which holds the sessions of the node agents. Other
-masters forward the calls that need an agent, such as logs and exec, to the leader.
+but only the leader (the master that runs the controllers) has the `AgentHub`. This *hub* holds a session, a
+long-lived gRPC stream, with each node's agent. Other masters forward the calls that need an agent, such as
+logs and exec, to the leader (`Forwarding`).
 
 A master may run as several processes. The hub is then in its *control plane process*, together with the
 controllers and the scheduler, and the other processes route such calls there.
@@ -63,10 +64,11 @@ class ApiServer:
     It runs as long as the process does. `serve_agents` and `stop_agents` follow the master's leadership.
 
     objects: the store for API requests. Its writes do not depend on this master being the leader.
+    info: the master's name and other facts that it reports about itself.
     leader: returns the current leader, which may be this master.
     leader_changed: returns when the leader has changed (`LeaderElection.changed`).
-    members: None if the store is an external etcd cluster.
-    keepalive: for the connections that call the Agents service. All others get USER_KEEPALIVE.
+    members: the masters' Raft group, or None if the store is an external etcd cluster.
+    keepalive: the HTTP/2 ping settings for agents' connections. All others get USER_KEEPALIVE.
     guard: authenticates and authorizes calls. None lets every caller in.
     tls: the TLS settings for calls to the leader.
     web: answers the port's HTTP requests that are not gRPC calls.
@@ -95,32 +97,33 @@ class ApiServer:
         self.token_signer: Callable[[Informers], PodTokenSigner] = lambda informers: no_token
         self._agents = AgentsService(info.name, leader, leader_changed, self._forwarding)
         self._server = RpcServer(
+            # Converts this exception of a handler to an ApiError for the caller.
             translate={StoreUnavailable: api_error},
             keepalive=USER_KEEPALIVE,
             wall_ns=objects.clock.wall_ns,
             guard=guard,
             web=web,
-            # Limits how many values a request message may have.
+            # Rejects a request message with too many fields and list elements.
             limit=with_value_limit,
         )
         services = api.DESCRIPTOR.services_by_name
-        # Adds a service. It must be called before `start`.
+        # Adds a service, given its protobuf descriptor and its implementation. Call it before `start`.
         self.add = self._server.add
         self.add(services["Objects"], self.objects)
         # Set by `use_control_plane_process`, in a master that runs as several processes.
         self._route: Route | None = None
         # In such a master, returns the metrics of all its processes.
         self.all_metrics: Callable[[], Awaitable[Metrics]] | None = None
-        # Adds a service whose calls may have to go to the control plane process.
+        # Adds a service whose calls may have to go to the control plane process. `around` wraps each method.
         add = partial(self._server.add, around=self._with_routing)
         self.pod_streams = PodStreams(objects, lambda: self.hub, self._forwarding)
-        # Makes the master's own requests to webhooks and aggregated API servers.
+        # Makes the master's own requests to webhooks and aggregated API servers, also for the object store.
         self.outbound = objects.remote.transport = Outbound(objects, self.pod_streams, leader_changed)
         add(services["Logs"], LogsService(self.pod_streams))
         add(streams.DESCRIPTOR.services_by_name["Streams"], StreamsService(objects, self.pod_streams))
         self.usage = MetricsService(objects, lambda: self.hub, self._forwarding)
         add(metrics.DESCRIPTOR.services_by_name["Metrics"], self.usage)
-        # Serves the dashboard's overview and history, and `orchestra why`.
+        # Serves the dashboard's overview and history, and `orchestra why`, which explains failures.
         self.insight = Insight(objects, self._forwarding)
         add(INSIGHT, self.insight)
         add(
@@ -176,8 +179,8 @@ class ApiServer:
     def serve_agents(self, hub: "AgentHub") -> None:
         """Starts the hub and serves agents with it, when this master becomes the leader.
 
-        It may be called before `start`. The caller creates a new hub for each term, and runs the informers
-        and the event recorder that the hub uses. The informers should have synced.
+        It may be called before `start`. The caller creates a new hub for each period of leadership, and runs
+        the informers and the event recorder that the hub uses. The informers should have synced.
         """
         hub.token_signer = partial(self.token_signer, hub.informers)
         self._agents.open(hub)
@@ -187,7 +190,10 @@ class ApiServer:
         self._agents.close()
 
     async def start(self, listen: str, further_hosts: Sequence[str] = ()) -> int:
-        """Serves on HOST:PORT; port 0 takes a free one. Returns the port. Raises: ListenError, UsageError."""
+        """Serves on HOST:PORT, and on the same port of `further_hosts`. Returns the port.
+
+        Port 0 takes a free one. Raises: ListenError, UsageError.
+        """
         return await self._server.start(listen, further_hosts)
 
     async def stop(self, grace_seconds: float) -> None:

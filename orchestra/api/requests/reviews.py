@@ -27,4 +27,5 @@ async def caller_rules(gate: Gate, namespace: str) -> list[rbac.PolicyRule]:
     # Start the caches of roles and bindings, and wait until they have every write so far.
     gate.authorizer.cache_roles()
     await gate.authorizer.catch_up()
+    # CALLER is a context variable with the authenticated caller of the current request.
     return list(gate.authorizer.rules_of(CALLER.get().user, namespace))

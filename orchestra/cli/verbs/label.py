@@ -100,7 +100,9 @@ def _make_handler(verb: str) -> Callable[[Session], Coroutine[Any, Any, int]]:
         if not edits.set and not edits.remove and not options.list:
             raise UsageError(f"at least one {noun} update is required")
         session.arguments = named
-        # `custom` includes custom resources.
+        # Fetches the objects that the arguments and flags select, with `custom` also custom resources.
+        # `failures` has the errors for missing objects and invalid manifests, and `as_list` says that the
+        # command line asked for a list, even if it has only one object.
         found = await find(session, custom=True)
         error_lines: list[str] = []
         for obj in found.objects:
@@ -116,6 +118,7 @@ def _make_handler(verb: str) -> Callable[[Session], Coroutine[Any, Any, int]]:
                 await _update_object(session, changes, obj, edits, field)
             except OrchestraError as error:
                 error_lines += format_error(error)
+        # Prints the changed objects, if -o asks for them.
         changes.finish()
         for failure in found.failures:
             error_lines += format_error(failure)
@@ -149,6 +152,7 @@ async def _update_object(
             body["resourceVersion"] = options.resource_version
         updated = await session.client.patch(
             kind,
+            # This is "" for a cluster-scoped kind.
             request_namespace(kind, metadata.namespace),
             metadata.name,
             {"metadata": body},

@@ -1,8 +1,11 @@
 """Chooses how often agents and masters exchange heartbeats and pings, by the size of the cluster. No I/O.
 
 A ping and a heartbeat each cost a master about 0.1 ms, so the intervals of a small cluster would use a whole
-CPU core at 5,000 nodes. A *pace* is the set of intervals for one range of cluster sizes. The leader sends it
-to each agent in the Welcome message (see `feeds/cluster_info.py`). `docs/sessions.md` has the table.
+CPU core at 5,000 nodes. A *pace* is the set of intervals for one range of cluster sizes. `docs/sessions.md`
+has the table.
+
+A *session* is the long-lived gRPC stream between a node's agent and the leader (the master that runs the
+controllers). The leader sends the pace in the session's Welcome message (see `feeds/cluster_info.py`).
 """
 
 from typing import Final
@@ -14,8 +17,8 @@ from orchestra.pb import agent_v1_pb2 as agent
 
 # The most agents that one master serves.
 SESSIONS_MAX: Final = 10_000
-# A cluster with more nodes than this is large. Its agents connect to any master, and followers relay the
-# sessions to the leader.
+# A cluster with more nodes than this is large. Its agents connect to any master, and the other masters
+# forward the sessions to the leader. This is the default of the setting.
 LARGE_NODES: Final = ControllerSettings().large_nodes
 # A shrinking cluster keeps its pace until it is down to this percentage of that pace's size threshold.
 _HYSTERESIS_PERCENT: Final = 80
@@ -31,7 +34,7 @@ class Pace:
     keepalive: Keepalive
     is_large: bool = True
     # Added to the duration of each node's lease, to cover the time that all agents need to reach a new
-    # leader.
+    # leader. An agent runs pods that must never run twice only while it holds that lease.
     lease_extension_ms: int = 0
 
     @property
@@ -55,8 +58,8 @@ _LARGE_PACES: Final = (
     (25, Pace(20_000, LARGE_CLUSTER_KEEPALIVE, lease_extension_ms=LEASE_EXTENSION_MS_MAX)),
     (10, Pace(15_000, Keepalive(3000, 4000, without_calls=True), lease_extension_ms=30_000)),
     (3, Pace(10_000, Keepalive(2000, 3000, without_calls=True))),
-    # Even this pace has a `slack_ms` above zero, because agents derive from it how long they wait for a
-    # master that is busy with the TLS handshakes of other agents.
+    # Even this pace has a longer ping timeout than a small cluster's. Agents derive from the difference how
+    # much longer they wait for a master that is busy with the TLS handshakes of other agents.
     (1, Pace(5000, Keepalive(1000, 2500, without_calls=True))),
 )
 

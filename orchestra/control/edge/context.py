@@ -1,7 +1,8 @@
-"""`Edge`: the state that the leader's controllers of Ingresses, Gateways and TLS certificates share.
+"""`Edge`: the state that the controllers of Ingresses, Gateways and TLS certificates share.
 
-The controllers put routes into `Edge.table`, and `Edge.run` sends the changes of that table to the nodes that
-run the HTTP proxy. `loader.py` creates the Edge.
+It exists only in the leader, the master that runs the controllers. They put HTTP routing rules ("routes")
+into `Edge.table`, and `Edge.run` sends the changes of that table to the nodes that run the HTTP proxy.
+`loader.py` creates the Edge.
 
 Terms from `routes_v1.proto`: a front is a port on which the proxies listen. A piece is the unit in which the
 table is sent: one front, one host with its rules, or one certificate. A source is the object that defines a
@@ -60,11 +61,13 @@ class Edge:
 
     def __init__(self, context: ControllerContext, feed: RouteFeed) -> None:
         self.context = context
-        # Connects the table to the agents' sessions. Each session has an outbox: its queue of updates.
+        # Connects the table to the agents' sessions, their gRPC streams to this master. Each session has an
+        # outbox: its queue of updates.
         self._feed = feed
-        # `proxies.front_status()` may have changed for these fronts. None stands for all fronts.
+        # Which nodes serve these fronts (`proxies.front_status()`) may have changed. None stands for all.
         self.front_status_changed: CallbackSignal[[Collection[str] | None]] = CallbackSignal()
-        # `table.conflicts_of()` or `proxies.refusal_reason()` has changed for this source or certificate.
+        # The conflicts that this source has lost to others, or the reason why a proxy has refused this source
+        # or certificate, have changed.
         self.rejections_changed: CallbackSignal[[str]] = CallbackSignal()
         self._has_changes = asyncio.Event()
         self._is_flushed = asyncio.Event()
@@ -75,16 +78,20 @@ class Edge:
         self._sent_hosts_and_fronts: dict[Hashable, bytes] = {}
         self.table = RouteTable(self._table_changed, self.rejections_changed)
         nodes = context.informers.of(NODE)
+        # Selects the nodes that run the proxy (`selected_nodes`), and tracks what their proxies report.
         self.proxies = Proxies(
             nodes, feed, self._selection_changed, self.front_status_changed, self.rejections_changed
         )
         self.secrets = TlsSecrets(context.informers.of(SECRET))
+        # Writes the Services through which clients reach the fronts.
         self.front_services = FrontServices(context, self.proxies)
-        # The controllers set the next two attributes for the diagnosis (control/insight/route_checks).
-        # Returns the reason and the message of each problem of an Ingress.
+        # The controllers set the next two attributes for the code that explains why a route does not work
+        # (control/insight/route_checks). The first returns the reason and the message of each problem of an
+        # Ingress, given its namespace and name.
         self.ingress_problems: Callable[[Key], Sequence[tuple[str, str]]] = lambda key: ()
         # The informers of the Gateway API's objects, by the name of their kind.
         self.gateway_caches: Mapping[str, Informer] = {}
+        # The feed calls this to get all the pieces that a node needs.
         feed.pieces_for = lambda node: self._snapshot() if node in self.proxies.selected_nodes else {}
 
     async def wait_flushed(self) -> None:
@@ -103,6 +110,8 @@ class Edge:
         await self.wait_initial_sync()
         await self.wait_flushed()
         outboxes = [outbox for node in self.proxies.selected_nodes if (outbox := self._feed.outbox(node))]
+        # `applied()` is a future that completes once the agent has applied its updates or has disconnected.
+        # `iterate_time_sliced` lets other tasks run during a long iteration.
         for applied in [outbox.applied() async for outbox in iterate_time_sliced(outboxes)]:
             await applied
 
@@ -147,7 +156,7 @@ class Edge:
         for node in self.proxies.selected_nodes:
             if (outbox := self._feed.outbox(node)) is not None:
                 # With push(), a renewed certificate keeps its place in the node's queue of updates, ahead of
-                # the queued hosts that refer to it.
+                # the queued hosts that refer to it. push_all() would move it to the end.
                 for name, update in certificate_updates.items():
                     outbox.push(name, update)
                 outbox.push_all(other_updates)

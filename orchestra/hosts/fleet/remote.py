@@ -3,6 +3,9 @@
 A "fleet" is a set of hosts that Orchestra manages over SSH, and its "inventory" lists them. A host's "roles"
 are its services, "master" (control plane) and "agent" (node), and each role's "settings" are the flags in its
 configuration file. A "release" is one build of Orchestra; a host may have several, of which one is current.
+
+On a host, ROOT is Orchestra's installation directory. CURRENT is the symbolic link in it to the current
+release, and PROGRAM is that release's `orchestra` command.
 """
 
 import asyncio
@@ -44,8 +47,8 @@ _WRITE_SCRIPT: Final = """set -e; mkdir -p "${1%/*}"; umask 077; cat >"$1.new"
 # Runs a command against the host's own master. Root's client configuration is ignored, because its current
 # context may point to another cluster.
 _ORCHESTRA_SCRIPT: Final = f'ORCHESTRA_CONFIG=/dev/null ORCHESTRA_SERVER=127.0.0.1:{API_PORT} exec "$@"'
-# Asks the host's master which user a token belongs to. The token comes on standard input, because ps would
-# show an argument.
+# Asks the host's master which user a token belongs to. `cluster authority` prints the cluster's CA
+# certificates. The token comes on standard input, because ps would show an argument.
 _WHOAMI_SCRIPT: Final = f"""set -e; export ORCHESTRA_CONFIG=/dev/null ORCHESTRA_SERVER=127.0.0.1:{API_PORT}
 file=$(mktemp); trap 'rm "$file"' EXIT; "$1" cluster authority >"$file" </dev/null
 ORCHESTRA_TOKEN=$(cat) ORCHESTRA_CA_FILE=$file "$1" auth whoami -o json"""
@@ -79,13 +82,14 @@ class RemoteHost:
     All methods raise OrchestraError.
     """
 
-    # The host's entry in the inventory.
+    # The host's entry in the inventory. Its `target` is the name or address that ssh connects to.
     host: InventoryHost
     shell: RemoteShell
     progress: FleetProgress
     # The time limit of each step, from --timeout.
     timeout_seconds: float
-    # The machine's facts, and Orchestra's installation on it. Both are empty until `inspect` has run.
+    # What is known about the machine, such as its host name and addresses, and about Orchestra's installation
+    # on it. Both are empty until `inspect` has run.
     facts: MachineFacts = field(default_factory=MachineFacts)
     installed: Installation = field(default_factory=Installation)
     # Why the command has given up on this host, or "" if it has not.
@@ -113,7 +117,7 @@ class RemoteHost:
 
     @property
     def has_moved(self) -> bool:
-        """Whether the host's master advertises an address that the machine no longer has."""
+        """Whether the host's master has joined the cluster, and advertises an address that is gone."""
         former = self.installed.address
         return (
             self.installed.has_joined(MASTER) and self.facts.lacks_address(former) and former != self.address
@@ -224,6 +228,7 @@ class RemoteHost:
 
 def _parse_settings(role: str, text: str) -> Settings:
     try:
+        # Parses the text as YAML.
         result = read_value(text.encode())
     except Unreadable as problem:
         raise OrchestraError(f"{settings_path(role)}:{problem.line}: is not valid YAML: fix it") from None

@@ -1,8 +1,10 @@
-"""Takes backups on a schedule, while this master leads. `embedded_backend.py` starts it for each term.
+"""Takes backups on a schedule, while this master is the elected leader of the control plane.
 
-An attempt writes a snapshot of the store to a scratch file, and appends pushed images and volume data (the
-"items") if the settings ask for them. A child process (`job.py`) then stores the file, restores it as a test
-(the trial restore), and deletes old backups. Results are reported as Events and metrics.
+`embedded_backend.py` starts it for each term, which is one period of leadership. An attempt writes a snapshot
+of the store to a scratch file. If the settings ask for them, it appends the "items": the images in the
+cluster's built-in registry, and the data of volumes. A child process (`job.py`) then stores the file,
+restores it as a test (the trial restore), and deletes old backups. Results are reported as Events and
+metrics.
 
 A "series" is the set of backups of one cluster. Its random name is part of each file name. `BackupProgress`
 is the stored record of the series and of its last good backup, whose time is `taken`.
@@ -51,7 +53,12 @@ _SPARE_BYTES = 128 << 20
 
 
 class ScheduledBackups:
-    """Takes the scheduled backups of one master. One instance serves all its terms of leadership."""
+    """Takes the scheduled backups of one master. One instance serves all its terms of leadership.
+
+    `member` is the master's member of the Raft group. `keys` has the "keyring": the cluster's private and
+    secret keys, which a restore needs besides the backup. A cluster is "secure" if it enforces access
+    control.
+    """
 
     def __init__(
         self, settings: BackupSettings, member: Member, keys: MasterKeys, data_dir: Path, clock: Clock
@@ -94,7 +101,10 @@ class ScheduledBackups:
             self._progress = None
 
     async def _take_next(self, recorder: Recorder, guards: Sequence[Compare]) -> None:
-        """Waits until a backup is due, takes it, and records it. `guards` hold while this master leads."""
+        """Waits until a backup is due, takes it, and records it.
+
+        `guards` are conditions for transactions, which make a write fail once this master no longer leads.
+        """
         store = self._member.store
         before = self._progress = await load_progress(store, self._member.cluster_id, guards)
         due = await self._wait_until_due(before.taken)
@@ -137,6 +147,7 @@ class ScheduledBackups:
         taken = self._now()
         size = 0
         try:
+            # Unlike with `asyncio.to_thread`, a cancellation waits for the thread, so the clean-up is safe.
             await in_thread(_make_empty, self._scratch)
             async for part in self._member.snapshot_chunks():
                 size += len(part)
@@ -162,6 +173,7 @@ class ScheduledBackups:
 
         def write(part: ItemPart) -> None:
             _check_room(file, len(part.data) + store_bytes)
+            # `problem` is why the item could not be read, or "".
             annex.write(part.item, part.data, part.problem)
 
         try:
@@ -198,8 +210,9 @@ def _append(file: Path, part: bytes, size: int) -> None:
 
 
 def _check_room(file: Path, needed: int) -> None:
-    """Raises OrchestraError unless `needed` bytes can be written without using the disk's reserve."""
+    """Raises OrchestraError unless `needed` bytes can be written, and enough of the disk stays free."""
     free = shutil.disk_usage(file.parent).free
+    # This is the free space minus a reserve that Orchestra never uses. The second value counts inodes.
     usable_bytes, _ = DiskBudget(file.parent).remaining()
     spare = max(_SPARE_BYTES, free - usable_bytes)
     if free < needed + spare:

@@ -3,6 +3,9 @@
 The ranges for pods, Services and load balancers, and the DNS domain, are stored in the ServiceCIDR named
 `kubernetes`. `run.py` creates one `MasterNetwork` in each process of a master. The master also reserves the
 ranges on its machine (`machine_networks.py`), so that other clusters there choose different ranges.
+
+The range for load balancers is called the "pool", and is in the ServiceCIDR's annotation POOL. `MasterKeys`
+has the master's keys and its TLS certificate.
 """
 
 import asyncio
@@ -49,7 +52,8 @@ class MasterNetwork:
     """
 
     def __init__(self, objects: ObjectStore, settings: MasterSettings, keys: MasterKeys) -> None:
-        # The master itself writes here, whether or not it leads, so the writes have no preconditions.
+        # `guarded` sets the conditions that are added to each write, such as that this master is the leader.
+        # There are none, because any master may store the ranges.
         self._objects = objects.guarded(())
         self._settings = settings
         self._keys = keys
@@ -57,7 +61,8 @@ class MasterNetwork:
         self._is_initialized = False
         self.ranges = ClusterRanges()
         # The name for reservations until the ranges are stored. Masters that found a cluster together share
-        # it, so that they do not avoid each other's ranges.
+        # it, so that they do not avoid each other's ranges. They have the same list of initial masters, or of
+        # etcd's addresses.
         shared = sorted(settings.initial_cluster.values()) or sorted(settings.etcd) or os.urandom(16).hex()
         self._provisional_name = _PROVISIONAL_PREFIX + hashlib.sha256(str(shared).encode()).hexdigest()[:12]
 
@@ -129,6 +134,7 @@ class MasterNetwork:
         routes = machine_networks.routes()
         own = machine_addresses()
         host = host_of(self._settings.api_address(port=0)).strip("[]")
+        # `ip_problem` returns an error message unless the host is an IP address.
         if not ip_problem(host):
             own.insert(0, host)
             routes.append(machine_networks.KernelRoute(ip_network(host), "the master's address"))
@@ -137,12 +143,14 @@ class MasterNetwork:
         versions = [4]
         if own and ":" in own[0]:
             versions = list(dict.fromkeys(ip_address(each).version for each in own))
+        # This lock lets only one master on the machine choose ranges at a time.
         async with machine_networks.range_choice_lock():
             others = [
                 block
                 for block, cluster in machine_networks.reserved_ranges()
                 if cluster != self._provisional_name
             ]
+            # `notes` are messages for the log about the choice.
             ranges, notes = range_choice.choose(self._settings.ranges, versions, routes, others)
             self._reservations.hold(self._provisional_name, (*ranges.pods, *ranges.services))
         try:
@@ -166,7 +174,7 @@ class MasterNetwork:
         own = new.metadata.uid[-12:]
         blocks = (*ranges.pods, *ranges.services)
         self._reservations.hold(own, blocks)
-        # Only direct routes count. A route through a gateway may be an agent's route to another node's pods.
+        # Only routes without a gateway count. Another one may be an agent's route to another node's pods.
         if why := range_choice.describe_overlap(
             ranges, [each for each in machine_networks.routes() if each.is_direct]
         ):
@@ -183,7 +191,8 @@ class MasterNetwork:
 def _service_hosts(ranges: ClusterRanges) -> list[str]:
     """Returns the names and addresses by which pods call the Service `kubernetes`.
 
-    A node without a pod network serves it at a loopback address with the last two bytes of the cluster IP.
+    If a node cannot give pods their own IP addresses, it serves it at 127.BLOCK.X.Y instead. BLOCK is one of
+    LOOPBACK_BLOCKS, and X.Y are the last two bytes of the cluster IP, which is `ranges.api_address`.
     """
     parts = (KUBERNETES, "default", "svc", ranges.domain)
     (*_, high, low) = ranges.api_address.packed

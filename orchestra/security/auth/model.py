@@ -24,7 +24,7 @@ LOCAL_PREFIX: Final = "system:local:"
 SERVICE_ACCOUNT_PREFIX: Final = "system:serviceaccount:"
 
 # The API group under which roles name Orchestra's own resources: Raft members, snapshots, credentials, and
-# the keys of etcd's API.
+# the keys of the etcd-compatible key-value API that masters serve.
 ORCHESTRA_API_GROUP: Final = "orchestra.dev"
 READ_VERBS: Final = frozenset(("get", "list", "watch"))
 # The paths at which masters publish the public keys that verify ServiceAccount tokens.
@@ -128,4 +128,5 @@ def denial_message(user: User, attributes: Attributes) -> str:
         f'User "{user.name}" cannot {attributes.verb} resource "{resource}" '
         f'in API group "{attributes.group}" {scope}'
     )
+    # This gives `SUBJECT is forbidden: WHY`.
     return errors.refusal(subject, why)

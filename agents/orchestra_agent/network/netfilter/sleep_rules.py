@@ -6,7 +6,7 @@ frontend is an address, protocol and port of a Service.
 
 Holding connections: while a Service is asleep, the verdict map `services` sends its packets to the chain
 `asleep`. That chain puts the first packet of each connection into a netfilter queue, where
-`scale_to_zero/packet_holder.py` holds it until a pod has started.
+`scale_to_zero/packet_holder.py` holds it until a pod has started, but at most for HOLD_SECONDS.
 
 Measuring idle time: the frontends of all such Services are in the set `used`. The first and last packets of a
 TCP connection, and all packets of other protocols, reset the timeout of their element. So
@@ -28,11 +28,16 @@ USED_SECONDS: Final = 400 * 86_400
 
 
 def sleep_table(names: KernelNames, version: int) -> str:
-    """Returns the nft text that adds the chains and sets to the table of one IP family."""
+    """Returns the nft text that adds the chains and sets to the table of one IP family.
+
+    `names.table` is the name of this node's nftables table, and `version` is 4 or 6.
+    """
+    # This is "ip" or "ip6".
     ip = family_keyword(version)
     frontend = f"ipv{version}_addr . inet_proto . inet_service"
     destination = f"{ip} daddr . meta l4proto . th dport"
     original_destination = f"ct original {ip} daddr . meta l4proto . ct original proto-dst"
+    # WITH_PORTS matches the protocols that have ports: TCP, UDP and SCTP.
     return f"""table {ip} {names.table} {{
     set {USED_SET} {{ type {frontend}; flags dynamic, timeout; timeout {USED_SECONDS // 86_400}d; }}
     # The rate limit of each frontend whose packets are being held.

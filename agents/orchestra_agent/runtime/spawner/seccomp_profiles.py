@@ -18,6 +18,7 @@ import os
 
 from orchestra_agent.runtime.spawner.linux import syscalls
 
+# This replaces `typing.TYPE_CHECKING`, to save the import of `typing`.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any

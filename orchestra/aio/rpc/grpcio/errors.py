@@ -1,6 +1,9 @@
 """Converts grpcio's errors to CallErrors, for the client that runs on grpcio.
 
-grpcio reports all connection failures as UNAVAILABLE, so their causes have to be recognized by their text.
+Orchestra has its own gRPC implementation too, and both report a failed call as a `CallError`. Its `sent` is
+false if the request has certainly not reached the server. grpcio reports all connection failures as
+UNAVAILABLE, so their causes have to be recognized by their text. The module `causes` has a short text for
+users for each cause.
 """
 
 import re

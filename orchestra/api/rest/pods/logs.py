@@ -32,7 +32,10 @@ class LogHandler:
         self._pod_streams = pod_streams
 
     async def read(self, call: RestCall) -> HttpResponse | None:
-        """Answers with a log. For a pod that is not scheduled yet, the response is empty."""
+        """Answers with a log. For a pod that is not scheduled yet, the response is empty.
+
+        Returns None if it has written the response itself.
+        """
         request = call.request
         namespace = call.target.namespace
         name = call.target.name
@@ -41,6 +44,7 @@ class LogHandler:
             choose_protocol(request, ("binary.k8s.io", _BASE64_PROTOCOL)) if is_websocket(request) else None
         )
         pod = await find_pod(self._objects, namespace, name)
+        # The name may be omitted if the pod has only one container.
         options.container = choose_container(pod, options.container)
         if not pod.spec.nodeName:
             return HttpResponse(204)
@@ -85,6 +89,7 @@ def log_options(query: Query, pod: str) -> logs.LogOptions:
             violations.append(Violation(name, f"Invalid value: {value}: must be {rule}"))
     if since and options.HasField("since_seconds"):
         why = "Forbidden: at most one of `sinceTime` or `sinceSeconds` may be specified"
+        # The first argument is the field's path, and "[]" stands for no single field.
         violations.append(Violation("[]", why, "FieldValueForbidden"))
     if violations:
         raise invalid("PodLogOptions", pod, violations)
@@ -115,5 +120,6 @@ async def _over_websocket(request: HttpRequest, protocol: str, pieces: AsyncIter
         while await socket.receive() is not None:
             continue
 
+    # Waits until the log ends or the client closes, and cancels the other coroutine.
     await first_of(send(), listen())
     await socket.close()

@@ -46,10 +46,10 @@ def choose_protocol(request: HttpRequest, supported: Collection[str]) -> str:
 
 
 class WebSocketConnection:
-    """A MultiplexedConnection with `count` channels.
+    """A client's WebSocket with `count` channels. It implements the interface `MultiplexedConnection`.
 
-    `input_numbers` are the channels that the handler reads. What the client sends to other channels is
-    dropped.
+    Each channel has an `inbox`, which buffers the client's bytes for the handler. `input_numbers` are the
+    channels that the handler reads. What the client sends to other channels is dropped.
     """
 
     def __init__(self, socket: WebSocket, protocol: str, count: int, input_numbers: Collection[int]) -> None:
@@ -87,9 +87,12 @@ class WebSocketConnection:
                 data = base64.b64decode(data) if self._is_base64 else data
             except ValueError:
                 raise ConnectionAbortedError("a message of the client is not base64") from None
+            # This waits while the inbox is full. The client's pings are not read meanwhile, so `deliver`
+            # periodically calls `keep_alive`, which sends a pong.
             await deliver(self.channels[number].inbox, data, self._socket.keep_alive)
 
     async def _send(self, number: int, data: bytes, is_last: bool) -> None:
+        """Sends bytes on a channel. `is_last` says that the handler ends the channel."""
         if is_last:
             # The server does not signal the end of a single channel on a WebSocket.
             return

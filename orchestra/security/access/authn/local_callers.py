@@ -35,9 +35,10 @@ class LocalCallers:
 
     def __init__(self) -> None:
         self._searching = asyncio.Lock()
+        # The result for each connection. A RequestOrigin stands for one connection to the server.
         self._users: WeakKeyDictionary[RequestOrigin, User | None] = WeakKeyDictionary()
         # The PIDs of recent callers, which are searched first. The first caller is often the process that
-        # started this master, such as `orchestra up`.
+        # started this master, such as `orchestra up`, which runs a cluster on one machine.
         self._recent_pids: deque[int] = deque([os.getppid()], maxlen=8)
 
     async def user_of(self, origin: RequestOrigin) -> User | None:
@@ -61,6 +62,7 @@ class LocalCallers:
 
         That is faster than a thread, which has to wait for the GIL after each system call on a busy loop.
         """
+        # Looks up the uid and the inode of the client's socket, without the slow fallback to /proc/net.
         owner = peer_socket_owner(local_address, peer, falls_back_to_proc=False)
         if owner is None or owner.uid != os.geteuid():
             return None

@@ -9,6 +9,11 @@ node's lease expires (see `lease`).
 `parent_container` if it is a command that was executed in a container.
 """
 
+# A sandbox is what a pod's containers share, such as its namespaces. A checkpoint is the agent's saved state
+# of a pod, which the spawner does not interpret. The lease is the time until which the control plane promises
+# not to start this node's pods elsewhere. When it expires, pods that must never run twice are killed. In a
+# reply, "given" has the file descriptors that are passed to the agent.
+
 from __future__ import annotations
 
 import contextlib
@@ -37,6 +42,7 @@ from orchestra_agent.runtime.spawner.server.standby import Standby
 from orchestra_agent.runtime.spawner.server.stats import usage_of
 from orchestra_agent.runtime.spawner.server.supervisor import RECHECK_S, ProcessSupervisor
 
+# This replaces `typing.TYPE_CHECKING`, to save the import of `typing`.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import ClassVar, Self
@@ -53,7 +59,8 @@ class Spawner(state.Serializable):
     """The containers of one node. Everything runs in the one thread that calls `run`."""
 
     # How this object is handed over at an upgrade (see `state`). TRANSIENT attributes are left out, and
-    # STATE_FIELDS maps attributes to the keys under which they are stored.
+    # STATE_FIELDS maps attributes to the keys under which they are stored. The fields of the objects in PARTS
+    # are stored among this object's own.
     TRANSIENT = ("_agent", "_own_fds", "_poller", "_stale_mounts", "_standby", "build")
     STATE_FIELDS: ClassVar = {
         "_checkpoints": "_records", "_death_notice": "_will", "_got_sigterm": "_told_to_end",
@@ -88,20 +95,24 @@ class Spawner(state.Serializable):
         self._closing: dict[str, int | None] = {}
         # When the node's lease expires, by CLOCK_BOOTTIME.
         self._lease_ns = 0
-        # The call that informs a master if the agent dies while containers run.
+        # The gRPC call that informs a master if the agent dies while containers run. Its `due` is the time at
+        # which it is to be sent, or 0.
         self._death_notice = DeathNotice()
         self._got_sigterm = False
-        # The file descriptors of the node ports' sockets, and of the DNS server's, by address.
+        # The file descriptors of the node ports' sockets, and of the DNS server's, by address. Without an
+        # agent, the former stay open for `node_port_sockets.HOLD_S`.
         self._node_port_sockets: dict[str, int] = {}
         self._dns_sockets: dict[str, list[int]] = {}
 
     @classmethod
     def empty(cls) -> Self:
+        # Returns an instance into which the state is loaded after an upgrade.
         return cls("", -1, Forker.empty(), -1.0)
 
     @property
     def is_isolated(self) -> bool:
         """Whether the spawner and its containers have namespaces."""
+        # `node_rootfs` is what the root file systems of all containers share.
         return self._forker.node_rootfs is not None
 
     # -- main loop -------------------------------------------------------------------------------
@@ -116,6 +127,7 @@ class Spawner(state.Serializable):
         self._own_fds = {wake_r, wake_w, self._poller.fileno()}
         self._poller.watch(wake_r, lambda: self._supervisor.reap(wake_r))
         self._agent.listen(self._listener)
+        # These finish the setup, and watch the processes that were started before an upgrade.
         self._forker.resume()
         self._supervisor.resume()
         self._supervisor.reap(wake_r)
@@ -124,12 +136,14 @@ class Spawner(state.Serializable):
             if is_idle and self._standby.is_due:
                 # Only when idle: on a small machine this would delay a container that is starting.
                 self._standby.prepare(self._forker)
+            # Finishes the containers and commands whose processes are all gone.
             self._supervisor.check_ending()
             self._check_deadlines()
             self._standby.free_when_idle(self._forker)
         for sandbox in self._sandboxes.values():
             self._forker.close_sandbox(sandbox)
         self._sandboxes.clear()
+        # Cancels that call if it is in progress.
         self._death_notice.hang_up()
         self._forker.close()
         # Reap the helper processes that were just killed. After the timeout, init inherits the rest.
@@ -186,6 +200,7 @@ class Spawner(state.Serializable):
         return self._linger_s
 
     def _on_agent_disconnect(self) -> None:
+        # Ends the interactive commands, whose streams the agent had.
         self._supervisor.hang_up_all()
         if not self._supervisor.is_stopping and not self._supervisor.all_ended:
             self._death_notice.schedule()
@@ -218,6 +233,7 @@ class Spawner(state.Serializable):
         if reply is not None and request["id"] is not None:
             self._agent.send_reply(request["id"], reply)
             if request["op"] == "open" and reply["ok"]:
+                # The pod's first container is about to start, so prepare it now.
                 self._standby.expect_start()
 
     def _do_open(self, request: protocol.OpenRequest) -> protocol.Reply:
@@ -225,6 +241,7 @@ class Spawner(state.Serializable):
             sandbox = self._sandboxes[request["pod"]] = self._forker.open_sandbox(request)
             self._supervisor.limit_memory(sandbox.pod, request["limits"].get("memory", 0))
             if sandbox.rootfs is not None:
+                # The mount points of the pod's file systems in memory, which count towards its memory limit.
                 self._supervisor.memory_volumes[sandbox.pod] = [sandbox.rootfs.path, *sandbox.tmpfs]
         return {"ok": True}
 
@@ -235,6 +252,7 @@ class Spawner(state.Serializable):
         raise FileNotFoundError(errno.ENOENT, "the pod has no network namespace")
 
     def _do_file(self, request: protocol.FileRequest) -> protocol.Reply:
+        # Opens one of the files that all containers of the pod see, such as /etc/hosts, for rewriting.
         sandbox = self._sandboxes.get(request["pod"])
         if sandbox is None or sandbox.rootfs is None or request["path"] not in sandbox.rootfs.files:
             return {"ok": True}
@@ -250,6 +268,7 @@ class Spawner(state.Serializable):
         for process in self._supervisor.processes.values():
             if process.pod == pod and not process.ended:
                 self._supervisor.kill(process)
+                # The spawner is idle while the process exits, so it can prepare the next container.
                 self._standby.prepare_early()
         self._closing[pod] = request["id"]
         self._close_sandbox_if_empty(pod)
@@ -262,11 +281,13 @@ class Spawner(state.Serializable):
         sandbox = self._sandboxes[request["pod"]]
         if sandbox.lease_over:
             raise PermissionError(errno.EPERM, "the pod's lease is over: it may run elsewhere by now")
+        # The container whose PID namespace this one joins (targetContainerName), or "".
         target = request["beside"]
         if target and (target not in processes or processes[target].wait_status is not None):
             raise ProcessLookupError(errno.ESRCH, f"the target container does not run: {target}")
         config = defaults.container_config(request)
         self._add(self._forker.start(sandbox, config, processes[target] if target else None))
+        # `group_of` returns the name of the container's cgroup.
         self._supervisor.limit_memory(group_of(request["container"]), request["limits"].get("memory", 0))
 
     def _do_execute(self, request: protocol.ReceivedExecute) -> None:
@@ -307,6 +328,7 @@ class Spawner(state.Serializable):
     def _do_limit(self, request: protocol.LimitRequest) -> protocol.Reply:
         group = group_of(request["name"])
         memory_limit = request["limits"].get("memory", 0)
+        # Where no cgroup limits memory, this refuses a limit that is below the current use.
         self._supervisor.check_memory(group, memory_limit)
         self._forker.cgroups.limit(group, request["limits"])
         self._supervisor.limit_memory(group, memory_limit)
@@ -317,6 +339,7 @@ class Spawner(state.Serializable):
         processes = [each for each in self._supervisor.processes.values() if not pod or each.pod == pod]
         cgroups = self._forker.cgroups
         usage = usage_of(processes, cgroups)
+        # "folders" has the directories of the node's cgroup.
         return {"ok": True, "usage": usage, "folders": cgroups.folders, "pid": os.getpid()}
 
     def _do_remember(self, request: protocol.RememberRequest) -> protocol.Reply:
@@ -339,6 +362,7 @@ class Spawner(state.Serializable):
 
     def _do_bequeath(self, request: protocol.DeathNoticeRequest) -> protocol.DeathNoticeReply:
         """Sets the call that informs a master if the agent dies."""
+        # "words" is the call as bytes of HTTP/2, and "stays_s" is how long the call is held open.
         hold_s = request["stays_s"]
         call = request["words"].encode("latin-1")
         self._death_notice.set(request["host"], request["port"], call, hold_s, request["tls"])
@@ -362,20 +386,26 @@ class Spawner(state.Serializable):
         node = self._forker.node_rootfs
         cgroups = self._forker.cgroups
         processes = self._supervisor.processes.values()
+        # "agent" is the agent's directory in /proc, through which the spawner notices the node's unmounts.
         if node is not None and request["agent"]:
             self._stale_mounts.follow(request["agent"], node, self._forker.preforked)
+        # "users" stands for user namespaces here.
         why_no_users = "this node's agent has no namespaces"
         if node is not None and request["try_users"]:
             why_no_users = why_unavailable(node.directory, node.data_directory)
         return {
             "ok": True,
             "isolated": self.is_isolated,
+            # The next three are features that older spawners lack: hiding the node's files from a pod under
+            # Pod Security, AppArmor profiles, and mount propagation.
             "confines": self.is_isolated,
             "apparmor": True,
             "propagates": True,
             "why_no_users": why_no_users,
+            # Why root file systems are read-only, or "", and whether an image may have several layers.
             "read_only": node.why_no_overlay if node is not None else "",
             "stacks_layers": node is not None and bool(node.image_options),
+            # The version of cgroups, why cgroups or controllers are missing, and which controllers.
             "groups": cgroups.version,
             "groups_missing": cgroups.missing,
             "groups_lacking": cgroups.missing_controllers,
