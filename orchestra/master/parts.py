@@ -1,7 +1,9 @@
 """Holds the components of one process of a master, after `run.assemble` has created them.
 
 A master is one process by default. It can also split into a parent process, which has the store, and child
-processes for the control plane and the API (see `processes/`). Each of them has its own `MasterParts`.
+processes for the control plane and the API (see `processes/`). Each of them has its own `MasterParts`. The
+control plane here means the components, such as the controllers, that run only on the master that is elected
+as the leader.
 """
 
 import asyncio
@@ -28,16 +30,20 @@ if TYPE_CHECKING:
 class MasterParts:
     """The components of a process. Which of them it starts depends on its role; a single process starts all.
 
-    `live` holds the current settings, which change when the configuration is reloaded. An actor is a task
-    that runs under a `Supervisor`.
+    `backend` is the open key-value store, with the leader election among the masters that share it. `live`
+    holds the current settings, which change when the configuration is reloaded. An actor is a task that runs
+    under a `Supervisor`, which restarts it after a crash.
     """
 
+    # Reads and writes the API objects.
     objects: ObjectStore
+    # The cluster's pod and Service address ranges.
     network: MasterNetwork
     # The built-in image registry.
     registry: RegistryService
     # Dispatches the plain HTTP requests on the API port, such as those of the REST API.
     web: HttpDispatcher
+    # The gRPC server on the API port.
     server: ApiServer
     # The layer below `objects` that encrypts Secrets at rest.
     secrets: EncryptedStore
@@ -52,7 +58,8 @@ class MasterParts:
         self.started_seconds = 0
         # The port of the master's API, once it listens.
         self.port = 0
-        # Returns whether a new term of leadership is the first after a graceful stop. See `planned_stop.py`.
+        # Returns whether this master is the first to lead after it was stopped gracefully, which means that
+        # all masters were down on purpose. See `planned_stop.py`.
         self.consume_planned_stop: Callable[[], bool] = lambda: False
         # Returns the tasks of this process that run under other supervisors than `supervisor`.
         self.extra_actors: Callable[[], Sequence[ActorStatus]] = lambda: ()
@@ -60,7 +67,8 @@ class MasterParts:
         self.parent_actors: Callable[[], Sequence[ActorStatus]] = lambda: ()
         # Stops the master's child processes. The default does nothing.
         self.stop_children: Callable[[], Awaitable[None]] = partial(asyncio.sleep, 0)
-        # Runs the control plane. None until `splitting.load_runner` has loaded it in this process.
+        # Takes part in the leader election, and runs the control plane while this master leads. It is None
+        # until `splitting.load_runner` has loaded it in this process.
         self.runner: LeaderRunner | None = None
 
     def actors(self) -> Sequence[ActorStatus]:

@@ -54,8 +54,8 @@ USER_HEADER = "X-Remote-User"
 UID_HEADER = "X-Remote-Uid"
 GROUP_HEADER = "X-Remote-Group"
 EXTRA_PREFIX: Final = "X-Remote-Extra-"
-# The limit for one discovery document. It is high because a custom metrics adapter lists a resource for each
-# metric.
+# The most resources in one discovery document. It is high because a custom metrics adapter lists a resource
+# for each metric.
 RESOURCES_MAX: Final = 30_000
 
 # The priorities of the APIs that the masters serve without an APIService object.
@@ -63,6 +63,7 @@ _PRIORITIES_WITHOUT_API_SERVICE: Final = {
     "v1.apiregistration.k8s.io": (18000, 15),
     METRICS_API_SERVICE: (100, 100),
 }
+# Matches the name of a resource, but not of a subresource. It is compiled at its first use.
 _PLURAL: Final = lazy_pattern(r"[a-z0-9][-a-z0-9.]*")
 
 

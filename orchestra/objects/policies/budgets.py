@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 # Returns the object with this kind and name in the budget's namespace, or None.
 Lookup = Callable[[Kind[Any], str], "ScalableObject | None"]
 
-# How long a pod counts as unhealthy after a client has entered it in status.disruptedPods.
+# How long a pod counts as unhealthy after it was added to status.disruptedPods, which lists the pods whose
+# eviction has been granted but that are not deleted yet.
 DISRUPTED_NS: Final = 120_000_000_000
 _ALLOWED: Final = "DisruptionAllowed"
 _SYNC_FAILED: Final = "SyncFailed"
@@ -56,6 +57,7 @@ def is_healthy(pod: core.Pod) -> bool:
 
 def needs_replicas(budget: policy.PodDisruptionBudget) -> bool:
     """Whether the budget is relative to the replicas that the pods' controllers want."""
+    # A minAvailable that is a string is a percentage.
     return budget.spec.HasField("maxUnavailable") or intstr.is_string(budget.spec.minAvailable)
 
 

@@ -1,8 +1,8 @@
-"""The interface through which the session, the agent's stream to the leading master, calls the agent.
+"""The interface through which the session, the agent's gRPC stream to the leader, calls the agent.
 
-`daemon/master_handler.py` implements it for a real agent, and `simulation/agents.py` for benchmarks. The
-messages are defined in `agent_v1.proto`. A handler sends its answers by queueing them in the session's outbox
-(`outbox.py`).
+The leader is the master that runs the controllers. `daemon/master_handler.py` implements the interface for a
+real agent, and `simulation/agents.py` for benchmarks. The messages are defined in `agent_v1.proto`. A handler
+sends its answers by adding them to the session's queue of outgoing messages (`outbox.py`).
 """
 
 import asyncio
@@ -27,7 +27,7 @@ class SessionHandler(Protocol):
         ...
 
     async def apply_updates(self, orders: wire.Orders) -> "asyncio.Task[None] | None":
-        """Applies a batch of changed pods, Services and other objects from the master.
+        """Applies `orders`, a batch of changed pods, Services and other objects from the master.
 
         Returns a task that ends when the node no longer sends traffic to removed endpoints, or None if that
         is already so. The session acknowledges the batch only then.
@@ -39,7 +39,7 @@ class SessionHandler(Protocol):
         ...
 
     def reboot(self, order: wire.Reboot) -> None:
-        """Reboots the machine. The master has already drained the node."""
+        """Reboots the machine. The master has already evicted the node's pods."""
         ...
 
     def follow_loads(self, uids: Sequence[str]) -> None:
@@ -55,5 +55,9 @@ class SessionHandler(Protocol):
         ...
 
     def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
-        """Handles an OpenLog, OpenStream or Measure message by a new call on `stub`, or a CloseStream."""
+        """Answers a request of the master by a new gRPC call on `stub`, or ends such a call (CloseStream).
+
+        OpenLog asks for a container's log, OpenStream for an exec, an attach or a connection to a port, and
+        Measure for the pods' resource usage.
+        """
         ...

@@ -3,7 +3,11 @@
 The agent can add rules only to iptables, which Docker and ufw use. To detect drops by any other firewall, it
 creates two temporary network namespaces, connects them like pods, and sends real packets. `NodeNetwork` runs
 this check when it creates the pod network and in the background, and reports the result in the Node condition
-PodNetwork. A pod number is the offset of a pod's address in the node's pod CIDR.
+PodNetwork.
+
+The *layout* has the node's address ranges and device names. Each of its `families` describes one IP version,
+with the node's pod CIDR (`node_cidr`) and the node's own address in it (`gateway`). A pod number is the
+offset of a pod's address in that CIDR.
 """
 
 import asyncio
@@ -37,7 +41,11 @@ _DEBOUNCE_SECONDS: Final = 0.5
 
 
 class FirewallMonitor:
-    """Repeats the check when another program changes its rules. Calls `on_change` when `problem` changes."""
+    """Repeats the check when another program changes its rules. Calls `on_change` when `problem` changes.
+
+    `pods` manages the network devices of the node's pods. Its `pool` hands out their addresses, and its
+    `rules` are the agent's own nftables rules.
+    """
 
     def __init__(self, pods: PodLinks, on_change: Callable[[], None]) -> None:
         self._pods = pods
@@ -65,6 +73,7 @@ class FirewallMonitor:
         if not await asyncio.to_thread(_has_foreign_rules, layout):
             return ""
         try:
+            # The result has each iptables executable that had to add a rule.
             for program in await in_thread(iptables.accept_pod_traffic, layout, self._ports):
                 log.info(
                     "the firewall drops by default: added rules that accept pods' packets", program=program

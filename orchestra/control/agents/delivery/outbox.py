@@ -3,15 +3,18 @@
 The leader is the master that runs the controllers. Its *feeds*, which follow the objects that nodes need,
 push into the outbox, and `hub.AgentHub` writes `Outbox.outgoing()` to the agent's gRPC stream. Terms:
 
-- An *update* is a new, changed or removed object, encoded as an entry of `Orders.orders` (`agent_v1.proto`).
-  Updates are sent in *batches*, which have sequence numbers that the agent acknowledges.
+- An *update* is a new, changed or removed object. It is encoded as an `Order`, an entry of the protobuf
+  message `Orders` (`agent_v1.proto`). Updates are sent in *batches*, which have sequence numbers that the
+  agent acknowledges. The first batch of a session is the *initial snapshot* of all that the node needs.
 - *Shared* objects, such as Services, go to all agents. They are not queued here: the outbox keeps only the
   agent's *position* in `shared_table.SharedTable`, and fetches the *chunks* of changes since that position.
 - A *round* *seals* the latest changes of shared objects into a chunk, and wakes every outbox (`rounds.py`).
 - A *preview* is a change of a shared object that is not in a chunk yet, and is sent early because a queued
-  pod may depend on it.
+  pod may depend on it. Examples are the Services of the pod's namespace, and the image tags of the masters'
+  built-in registry. An object that concerns all pods has ALL_PODS in place of a namespace.
 - A *bookmark* is an encoded position, with which an agent resumes in its next session.
-- A *Pack* is a compressed group of updates. Agents of 0.4.0 and older support neither Packs nor bookmarks.
+- A *Pack* is a compressed group of updates. Agents of Orchestra 0.4.0 and older support neither Packs nor
+  bookmarks.
 
 The protobuf wire format is written by hand, so that an update is encoded only once for all its recipients.
 """
@@ -50,7 +53,7 @@ STALL_SECONDS: Final = 10.0
 # Encoded protobuf field tags, some with their value.
 _REMOVED: Final = b"\x08\x01"  # Order.removed: true
 _TOKEN: Final = b"\xe2\x03"  # Order.token
-_SYNCED: Final = b"\x18\x01"  # Orders.synced: true
+_SYNCED: Final = b"\x18\x01"  # Orders.synced: true, which ends the initial snapshot
 _BOOKMARK: Final = b"\xc2\x02"  # Orders.bookmark
 _RESUMED: Final = b"\xc8\x02\x01"  # Orders.resumed: true
 _DRAIN_DELAY: Final = b"\xd0\x02"  # Orders.drain_delay_ms
@@ -78,6 +81,7 @@ def encode_update(
         for field in ("name", "namespace", "uid"):
             setattr(reference.metadata, field, getattr(obj.metadata, field))
         obj = reference
+    # The envelope is a protobuf message with one field for each kind, of which this object's is set.
     wrapped = envelope(kind_of(obj), obj.SerializeToString(deterministic=deterministic))
     body = b"".join((_REMOVED if removed else b"", _FIELD_2, varint(len(wrapped)), wrapped))
     if token:
@@ -187,7 +191,8 @@ class Outbox:
         else:
             self._waiters = [each for each in self._waiters if not each[1].done()]
             self._waiters.append((table.next_position_number(), done))
-            # Asks for the next round without the usual slowdown.
+            # Rounds are slowed down while many pods are being created. This suspends that until the changes
+            # so far have been sent.
             self._rounds.expedite()
             self._rounds.wake(self._wake)
         return done
@@ -239,6 +244,7 @@ class Outbox:
             # A message that is queued during the writes below must wait for the updates queued before it.
             message_count = len(self._messages)
             for message in await self._take_orders():
+                # In a large cluster, other tasks get a turn before each big message.
                 if len(message) >= PACKED_ORDERS_BYTES and self._rounds.is_large:
                     await yield_if_due()
                 with self._stall_timer():
@@ -275,7 +281,9 @@ class Outbox:
         if supports_packs:
             if is_resumed:
                 common_fields += _RESUMED
-            # How much later than in a small cluster a change may reach the last agent.
+            # Rounds take time in a large cluster, so the removal of a deleted pod's endpoints reaches the
+            # last agent later. This tells the agent how much longer such a pod may have to wait before it
+            # stops.
             if delay_ms := self._rounds.delay_ms():
                 common_fields += _DRAIN_DELAY + varint(delay_ms)
             if chunks or previews:
@@ -313,6 +321,7 @@ class Outbox:
         Returns the chunks that take it there, and whether they are an initial snapshot resumed from a
         bookmark.
         """
+        # This seals the latest changes, unless they have to wait for the end of a round.
         self._rounds.refresh()
         table = self._rounds.table
         previous_position = self._position

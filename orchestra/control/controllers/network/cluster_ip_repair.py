@@ -49,6 +49,7 @@ class ClusterIpsReconciler:
         self._records = context.informers.of(IP_ADDRESS)
         self._cidrs = context.informers.of(SERVICE_CIDR)
         self._records.add_index(_BY_HOLDER, _holder)
+        # `latest` is the new object, or the old one after a deletion.
         self._services.subscribe(lambda old, new: self.queue.add(key_of(latest(old, new))))
         self._records.subscribe(self._record_changed)
         self._cidrs.subscribe(self._ranges_changed)
@@ -78,19 +79,21 @@ class ClusterIpsReconciler:
         if is_consistent and (service is None or is_complete(service)):
             return DONE
         if self._cidrs.get("", KUBERNETES) is None:
-            # The default ServiceCIDR does not exist yet. Its creation queues all Services.
+            # The default ServiceCIDR, which has that name, does not exist yet. Its creation queues all
+            # Services.
             return DONE
         # The caches may differ only because one is ahead of the other, so the repair reads the stored
-        # Service.
+        # Service. It adds the cluster IPs and records that are missing. `unless_gone` returns None if the
+        # object no longer exists.
         try:
             repaired = await unless_gone(self._objects.repair_cluster_ips(*key))
         except Forbidden as error:
             if service is not None:
                 self._recorder.record(service, "Warning", "ClusterIPNotAllocated", error.message)
-            return ReconcileResult(_ALLOCATION_RETRY_NS)
+            return ReconcileResult(requeue_after_ns=_ALLOCATION_RETRY_NS)
         ips_after = addresses_of(repaired)
         for record in records:
-            # A record that a user has created is never deleted.
+            # A record that a user has created is never deleted. The options make the uid a precondition.
             if is_created_by_allocator(record) and record.metadata.name not in ips_after:
                 await unless_gone(
                     self._objects.delete(IP_ADDRESS, "", record.metadata.name, delete_options(record))

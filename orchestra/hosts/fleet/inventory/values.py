@@ -1,8 +1,12 @@
 """Reads and validates the values in an inventory, the file that lists the hosts for `orchestra fleet`.
 
-The readers of Orchestra's own format (`files.py`) and of Ansible's (`ansible.py`) share these functions. A
-`TreeNode` here is a parsed YAML value with its line number, not a Kubernetes Node. The parameter `what` names
-the value in error messages.
+A fleet is a group of machines on which that command installs and manages a cluster over ssh. The readers of
+Orchestra's own format (`files.py`) and of Ansible's (`ansible.py`) share these functions. The parameter
+`what` names the value in error messages.
+
+A `TreeNode` here is a parsed YAML value with its line number, not a Kubernetes Node. Its `members` are the
+children of a mapping, its `items` are those of a list, and its `text` is an unquoted scalar as it was
+written. The parser raises `Unreadable` for a syntax error.
 """
 
 import shlex
@@ -107,7 +111,9 @@ def with_setting(host: InventoryHost, key: str, node: TreeNode) -> InventoryHost
     """Returns the host with one key of Orchestra's own format applied.
 
     Flags, labels and ssh options are added to the ones that the host already has. `host.master` and
-    `host.agent` are the flags of the host's control plane process and of its node agent.
+    `host.agent` are the flags of the host's control plane process and of its node agent, and `roles` says
+    which of the two it runs. `target` is the name or address that ssh connects to, and `address` is the one
+    at which the other hosts reach it.
     """
     match key:
         case "user":
