@@ -1,6 +1,6 @@
 """gRPC's reflection service, v1 and v1alpha, with which tools such as grpcurl discover services and messages.
 
-`RpcServer` adds it to every server.
+`RpcServer`, Orchestra's gRPC server class, adds it to the services of every server.
 
 Source: https://github.com/grpc/grpc/blob/master/doc/server-reflection.md
 """
@@ -58,6 +58,7 @@ class ReflectionService:
     def __init__(self, names: Sequence[str]) -> None:
         self._names = sorted(names)
 
+    # The decorator makes the server pass the requests as bytes, without decoding them.
     @with_encoded_requests
     async def ServerReflectionInfo(
         self, requests: AsyncIterator[bytes], context: Context

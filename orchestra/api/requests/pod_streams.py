@@ -6,7 +6,11 @@ session. The agent then calls back with that ID, and the relay joins that call t
 forwards the whole request to the leader.
 
 A request with the field `use` connects to nothing. It keeps a Service from being scaled to zero while it is
-open. A port request with `for_master` is a master's own connection to a webhook or an aggregated server.
+open, and `hub.service_use` tells the scale-to-zero controller so. A request with `node_log` reads a node's
+log folder. A `port` request connects to a pod, or with `port.node` to a node's own address. With
+`for_master`, it is a master's own connection to a webhook or an aggregated API server.
+
+`Unavailable.not_done` means that the request had no effect, so that the caller may safely retry it.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
@@ -111,6 +115,7 @@ class PodStreams:
         keeping_awake: AbstractContextManager[None] = nullcontext()
         try:
             if request.HasField("node_log"):
+                # The field has the form [SCHEME:]NAME[:PORT].
                 node = parse_target(request.node_log.node).name
                 uid = ""
                 description = f'logs of node "{node}"'
@@ -128,7 +133,7 @@ class PodStreams:
                 node = pod.spec.nodeName
                 session = session_of_pod(hub, pod)
                 # An open stream keeps the pod from being scaled to zero. A master's own connection does not,
-                # because it stays open while idle. The master reports each call with `use` instead.
+                # because it stays open while idle. The master sends a `use` request for each call instead.
                 if not for_master:
                     keeping_awake = hub.service_use.using_pod(pod)
             with keeping_awake:
@@ -138,8 +143,7 @@ class PodStreams:
                     async for message in outputs:
                         yield message
         except Unavailable as error:
-            # `not_done` means that the request had no effect. It makes the master retry its own call while
-            # the agent restarts, as the pod still runs.
+            # Make the master retry its own call while the agent restarts, since the pod still runs.
             error.not_done |= for_master and hub.is_about_to_reconnect(node)
             raise
 
@@ -151,8 +155,7 @@ def right_to_open(request: streams.StreamRequest) -> Attributes:
     master may claim that, because any other caller could send arbitrary traffic over the connection.
     """
     port = request.port
-    # `actor` is the authenticated caller, before any impersonation. An `Attributes` is a verb, an API group,
-    # a resource, a namespace, a name and a subresource.
+    # `CALLER` is a context variable, and its `actor` is the authenticated user before any impersonation.
     is_master = CALLER.get().actor.is_superuser
     if port.for_master and not is_master:
         raise BadRequest("only a master may set for_master")

@@ -1,8 +1,11 @@
 """Implements `orchestra drain`: evicts the pods of a cordoned node, within their PodDisruptionBudgets.
 
 Unlike kubectl, it can also wait for replacements: it does not evict a workload's last ready pod while another
-pod is starting, and it ends only when each workload has as many ready pods as before. Finally it waits until
-the node's replicated volumes have been copied to their replicas. A "master" is a control plane server.
+pod is starting, and it ends only when each workload has as many ready pods as before.
+
+Finally it waits for the node's replicated volumes, which are node-local PersistentVolumes that are regularly
+copied to another node. Their "last copies" are made after their pods have stopped. A "master" is a control
+plane server.
 """
 
 import asyncio
@@ -103,7 +106,7 @@ async def drain(client: Client, node: str, options: DrainOptions, say: Say, warn
     evicted, or after the timeout. Also ApiError.
     """
     answer = await client.list(POD, "", fields=f"spec.nodeName={node}", labels=options.pod_selector)
-    # Skip mirror pods, because the node would start a static pod again.
+    # Skip mirror pods (only they have the hash of a static pod), because the node would start them again.
     pods = [pod for pod in answer.items if not mirrored_hash(pod)]
     pods = [p for p in pods if not 0 < ns_of(p.metadata.deletionTimestamp) < options.skip_deleted_before_ns]
     problems = drain_blocker_lines(pods, options)
@@ -175,6 +178,7 @@ class _Evictions:
 
     def _track_workload(self, pod: core.Pod) -> None:
         owner = owner_of(pod)
+        # The kind and name of the pod's controller, if that is a built-in kind with replicas.
         scalable = scalable_controller(pod)
         if owner and scalable and self._options.patience_seconds != 0 and not self._options.dry_run:
             owner_kind, _ = scalable
@@ -190,6 +194,7 @@ class _Evictions:
 
         def is_over(workload: Workload) -> bool:
             # Stop if as many pods are ready as before, or if no pod is starting or about to be created.
+            # `pending_message` describes such a pod, and is "" if there is none.
             if not workload.has_fewer_ready_pods(before) or not workload.pending_message:
                 return True
             if self._pending[name] == _NOT_CHECKED_YET:
@@ -234,6 +239,7 @@ class _Evictions:
         """Retries until the pod's budgets allow the eviction. The uid precondition makes retries safe."""
         name = f"pod {name_of(pod)}"
         backoff = Backoff(*_RETRY_MS)
+        # The number of requests that got no answer, as when an API server crashes.
         unanswered = 0
         while True:
             try:
@@ -285,8 +291,8 @@ class _Evictions:
             grace = options.grace_seconds
             dry_run = bool(options.dry_run)
             if grace == 0 and is_fenced(pod):
-                # A fenced pod, such as one with a volume on this node, must never run twice. With a grace
-                # period of 0 its object would vanish, and it would be replaced while it may still run.
+                # A pod is "fenced" if it must never run twice, as when it has a volume on this node. With a
+                # grace period of 0 its object would vanish, and it would be replaced while it may still run.
                 grace = 1
             await call(
                 metadata.namespace, metadata.name, grace_seconds=grace, uid=metadata.uid, dry_run=dry_run

@@ -19,7 +19,8 @@ def validate_cel_expressions(errors: FieldErrors, obj: ApiObject) -> None:
         # The object as a whole exceeds a limit on compilation.
         errors.forbidden("spec" if is_policy else "webhooks", f"{error}: split it up")
         return
-    # A policy has one set of compiled expressions, and a webhook configuration has one for each webhook.
+    # A policy has one set of compiled expressions, under the key 0. A webhook configuration has one for each
+    # webhook with matchConditions, under that webhook's index.
     for index, compiled in programs.items():
         path = "spec" if is_policy else f"webhooks[{index}]"
         _report_compile_errors(errors, compiled.conditions, f"{path}.matchConditions", "expression")
@@ -33,5 +34,6 @@ def _report_compile_errors(
     errors: FieldErrors, expressions: Sequence[Expression], path: str, field: str
 ) -> None:
     for index, compiled in enumerate(expressions):
+        # `problem` is the message of the compile error, or "".
         if compiled.problem:
             errors.invalid(f"{path}[{index}].{field}", compiled.text, compiled.problem)

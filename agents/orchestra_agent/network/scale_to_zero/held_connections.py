@@ -1,8 +1,9 @@
 """Holds the TCP connections that a proxy has accepted for a Service that is scaled to zero.
 
-Such a Service is *asleep*, and *waking* it means asking the leading master to scale its workload up. The
-agent's userspace proxy and the ingress proxy's request holder both use this module. Each has one
-`HeldConnections`, and one gate for each port of a Service that can sleep.
+Such a Service is *asleep*, and *waking* it means asking the master that runs the controllers to scale its
+workload up. Two proxies use this module: the agent's own, which serves Services where nftables rules cannot,
+and the part of the HTTP ingress proxy that holds requests. Each has one `HeldConnections`, and one
+`ConnectionGate` for each port of a Service that can sleep.
 
 Nothing is read from a held connection, so its bytes wait in the kernel's buffer and at its client.
 """
@@ -44,7 +45,7 @@ class HeldConnections:
         self._held: dict[asyncio.Future[bool], tuple[ConnectionGate, int]] = {}
         # The number of held connections of each Service.
         self._counts: Counter[str] = Counter()
-        # The timer for `_tick`. It is set whenever connections are held.
+        # The timer for `_tick`, which runs every WAKE_REPEAT_S seconds while connections are held.
         self._timer: asyncio.TimerHandle | None = None
 
     def __len__(self) -> int:
@@ -145,7 +146,10 @@ class ConnectionGate:
     def update(
         self, is_asleep: bool, endpoints: Collection[tuple[str, int]], sources: Collection[str] = ()
     ) -> None:
-        """Applies the port's current state. `sources` are the IP addresses from which the proxy connects."""
+        """Applies the port's current state.
+
+        `sources` are the IP addresses from which the proxy connects. The gate's probes use them too.
+        """
         self.is_asleep = is_asleep
         self._endpoints = endpoints
         self._sources = sources

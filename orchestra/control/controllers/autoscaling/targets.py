@@ -1,7 +1,8 @@
 """Reads and writes the scale subresource of the workload that a HorizontalPodAutoscaler scales.
 
 This *target* (spec.scaleTargetRef) is a built-in or custom object in our own store, or an object of an
-aggregated API server, whose kind is a `RemoteKind`.
+aggregated API server, whose kind is a `RemoteKind`. A `Resource` is one served API version of a kind in our
+own store, and its `stored` is that kind as the store has it, whatever the version.
 """
 
 from typing import Final
@@ -40,9 +41,9 @@ class ScaleTargets:
         """
         kinds = self._objects.kinds
         group = group_of(reference)
-        named = kinds.named(reference.apiVersion, reference.kind)
-        if named is not None and named.scalable:
-            return named
+        exact_version = kinds.named(reference.apiVersion, reference.kind)
+        if exact_version is not None and exact_version.scalable:
+            return exact_version
         candidates = [each for each in kinds.resources(group) if each.kind == reference.kind]
         if candidates:
             return next((each for each in candidates if each.scalable), candidates[0])
@@ -55,8 +56,8 @@ class ScaleTargets:
         namespace = autoscaler.metadata.namespace
         reference = autoscaler.spec.scaleTargetRef
         if self._objects.kinds.in_group(group_of(reference), reference.kind) is None:
-            # The kind may have been defined so recently that `defined`, this master's cache of the
-            # CustomResourceDefinitions, has not seen it yet.
+            # The store knows no such kind. It may have been defined so recently that `defined`, this master's
+            # cache of the CustomResourceDefinitions, has not seen it yet.
             await self._objects.defined.catch_up()
         resource = self.resource(reference)
         # Otherwise the right to create an autoscaler would reach beyond its namespace.

@@ -74,8 +74,9 @@ class PodControl:
     async def apply(self, owner: WorkloadObject, actions: PodActions) -> PodChanges:
         """Performs the actions, and returns what was done.
 
-        An error of a create or a delete is returned in the result, so that the caller can write the status
-        before it raises the error.
+        In `actions`, `ownership` has the pods to adopt and to release, `delete` has active pods, and `remove`
+        has finished pods. An error of a create or a delete is returned in the result, so that the caller can
+        write the status before it raises the error.
 
         Raises: Conflict when a pod cannot be adopted.
         """
@@ -100,8 +101,10 @@ class PodControl:
         series = {id(pod): self._objects.series(pod) for pod in {id(pod): pod for pod in pods}.values()}
 
         async def create(pod: core.Pod) -> core.Pod:
+            # Let other tasks run if this iteration of the event loop has used up its time.
             await yield_if_due()
             created = await series[id(pod)].create()
+            # The next reconcile waits until the cache has this pod.
             self._writes.expect(key, created)
             return created
 
@@ -134,12 +137,13 @@ class PodControl:
                 owner, "Warning", "FailedDelete", failure_message("delete", owner, pod, error)
             )
             raise
+        # It is None if the pod no longer existed.
         if deleted is None:
             return
-        last, removed = deleted
+        last_state, is_gone_from_store = deleted
         changes.deleted.add(pod.metadata.uid)
-        if not removed:
-            changes.terminating.append(last)
+        if not is_gone_from_store:
+            changes.terminating.append(last_state)
         self._recorder.record(owner, "Normal", "SuccessfulDelete", success_message("delete", owner, pod))
 
     async def _delete_without_backoff(self, owner: WorkloadObject, pod: core.Pod) -> tuple[core.Pod, bool]:
@@ -154,7 +158,10 @@ class PodControl:
             self._recorder.record(owner, "Normal", "SuccessfulDelete", success_message("delete", owner, pod))
 
     async def _reset_ready(self, owner: WorkloadObject, pod: core.Pod) -> None:
-        """Resets the time of a pod's Ready condition if a master's fast clock has put it in the future."""
+        """Resets the time of a pod's Ready condition to the present, if it is in the future.
+
+        That happens when the control plane server that wrote the condition had a clock that was ahead.
+        """
         now_ns = self._clock.wall_ns()
 
         def change(live: core.Pod) -> bool:

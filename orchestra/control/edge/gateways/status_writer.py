@@ -3,8 +3,12 @@
 It writes the statuses of GatewayClasses, Gateways and routes, maintains a Service for each Gateway, and
 creates the GatewayClass `orchestra`. It works from plans, which are the routes and conditions that the
 `Planner` has computed for each object, and from the nodes' reports about their fronts (the ports on which
-proxies listen). The `Edge` holds the state that the leader's HTTP routing controllers share. A "front
-Service" is the Service that leads to a Gateway's fronts.
+their HTTP proxies listen). A "front Service" is the Service that leads to a Gateway's fronts.
+
+The `Edge` holds the state that the HTTP routing controllers share on the leader (the master that runs the
+controllers). Its `table` has the merged routing rules, and its `proxies` has the nodes' reports.
+
+The Gateway API's objects are custom resources. Their `content` is JSON that holds their spec and status.
 """
 
 import hashlib
@@ -44,6 +48,7 @@ from orchestra.objects.times import format_seconds
 from orchestra.pb import core, custom, meta
 from orchestra.store.informer import Informer
 
+# CLASS is "orchestra", the name of the default GatewayClass.
 DEFAULT_CLASS_REF: Final = ResourceRef(GATEWAY_CLASS, "", CLASS)
 # While many routes are being created, a Gateway's attachedRoutes is written at most this often.
 _COOLDOWN_NS: Final = NS_PER_SECOND // 10
@@ -100,6 +105,7 @@ class GatewayStatusReconciler:
         queue: WorkQueue[ResourceRef],
     ) -> None:
         self.queue = queue
+        # The controller's workers start only when these caches are synced.
         self.informers = edge.front_services.informers
         self._edge = edge
         self._planner = planner
@@ -121,6 +127,7 @@ class GatewayStatusReconciler:
             return await self._reconcile_gateway(key, obj, now)
         if obj is None:
             # Create the default class, unless the CustomResourceDefinition of its kind is being deleted.
+            # `defined` is the cache of the CustomResourceDefinitions.
             if key == DEFAULT_CLASS_REF and not self._objects.defined.is_deleted(cache.kind):
                 with suppress(AlreadyExists):
                     await self._objects.create(default_gateway_class(cache.kind))
@@ -128,8 +135,11 @@ class GatewayStatusReconciler:
             await self._reconcile_class(key, obj, now)
         else:
             plan = self._planner.routes.get(key)
+            # The route's KIND/NAMESPACE/NAME.
             source = str(key)
+            # Why a proxy has refused the route's rules, or "".
             refusal = self._edge.proxies.refusal_reason(source)
+            # The route's rules that are not served, as when those of older objects take precedence.
             conflicts = self._edge.table.conflicts_of(source)
             await self._write_status(
                 obj, lambda before: statuses.route_status(before, plan, refusal, conflicts, now)
@@ -161,13 +171,14 @@ class GatewayStatusReconciler:
         # It is the Service, or why it was refused, or "" if the Gateway needs none.
         service = await self._reconcile_service(plan) if plan.fronts else ""
         proxies = self._edge.proxies
-        # Besides its own fronts, a Gateway may be served at the same ports of the nodes' own addresses.
+        # Besides its own fronts, a Gateway may be served by `node_fronts`: the same ports on the nodes' own
+        # addresses.
         fronts = (*plan.fronts.values(), *plan.node_fronts.values())
         front_statuses = {front.name: proxies.front_status(front.name) for front in fronts}
         now_ns = self._objects.clock.wall_ns()
-        is_known = all(each.is_known for each in front_statuses.values())
+        have_nodes_reported = all(each.is_known for each in front_statuses.values())
         # After a change of leader, a Gateway keeps its status until the nodes have reported.
-        if is_known or not statuses.is_programmed(_status(obj), obj.metadata.generation):
+        if have_nodes_reported or not statuses.is_programmed(_status(obj), obj.metadata.generation):
             programmed = programmed_status(
                 plan,
                 ObservedGateway(front_statuses, service, proxies.refusal_reason, now_ns // NS_PER_SECOND),

@@ -1,1 +1,4 @@
-"""Pure functions, without I/O, that compute what the controllers in `policy` have to write."""
+"""Pure functions, without I/O, that compute what the controllers in the parent package have to write.
+
+Its only module, `flow_control`, is for the default objects of API Priority and Fairness.
+"""
