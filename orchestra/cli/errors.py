@@ -49,6 +49,7 @@ def _unescaped_lines(error: Exception) -> list[str]:
             return [f"The {subject} is invalid: {error.violations[0]}"]
         return [f"The {subject} is invalid: ", *(f"* {violation}" for violation in error.violations)]
     if isinstance(error, Unavailable | DeadlineExceeded):
+        # The client raises these errors too, when no server answers, so they do not say "from server".
         return [f"error: {error.message}"]
     if isinstance(error, ApiError):
         return [f"Error from server ({error.reason}): {error.message}"]

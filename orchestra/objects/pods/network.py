@@ -1,6 +1,6 @@
 """The node labels and conditions that describe a node's pod network, and helpers for the ports of pods.
 
-Agents write the labels and conditions. The masters, the scheduler and the command line read them.
+Agents (the node daemons) write the labels and conditions. The control plane and the command line read them.
 """
 
 from typing import Final
@@ -21,11 +21,13 @@ HOST = "host"
 POD_NETWORK: Final = "PodNetwork"
 # The reason of that condition if the node's firewall has begun to drop pods' packets.
 FIREWALL: Final = "Firewall"
-# The reason of that condition on a rootless node, whose pod network is unreachable from the host's programs.
+# The reason of that condition on a node whose agent runs as an ordinary user in a user namespace. Its pod
+# network is unreachable from the host's programs.
 USER_NAMESPACE: Final = "UserNamespace"
 # The condition's message contains this text while the node cannot set up its pod network yet.
 NO_RANGE: Final = "no master has given the node a range of pod addresses"
-# The explanation that rootless agents of version 0.4.0 gave. Later versions name what the machine lacks.
+# The explanation for having no pod network that agents of version 0.4.0 gave if they ran as an ordinary user.
+# Later versions name what the machine lacks, and give this text only if they know no other reason.
 NOT_ROOT: Final = "the agent does not run as root"
 # This node condition is True while the node can enforce network policies. Agents of version 0.4.0 lack it.
 POLICIES_ENFORCED: Final = "PoliciesEnforced"

@@ -1,5 +1,7 @@
-"""Validation rules for API objects, ported from Kubernetes. Each kind's strategy calls those that it needs.
+"""Validation rules for API objects, ported from Kubernetes.
 
-Start at `violations.py`, whose collector every rule takes. `pod/` and `workload/` have the rules of pods and
-of their owners. To validate a whole object, use `orchestra.objects.generic.validation`.
+Each kind has a strategy (as in Kubernetes, the code that prepares and validates its objects for a write),
+which calls the rules that it needs. Start at `violations.py`: it has the object that every rule takes, and
+to which the rule adds the errors that it finds. `pod/` has the rules of pods, and `workload/` those of the
+kinds that own pods, such as Jobs. To validate a whole object, use `orchestra.objects.generic.validation`.
 """

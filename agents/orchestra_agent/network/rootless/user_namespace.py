@@ -8,6 +8,10 @@ It outlives the agent, so a restarted agent has to enter the namespace that its 
 `setup.py` calls this module when an agent starts, and so do the commands that delete an agent's files. The
 outcome is recorded in `agent_namespace`, the process-wide record of `node/user_ids.py`.
 
+The functions named `why_...` check the machine, and return a problem in words for the user, or "" if they
+find none. `rootless.why_no_ids` checks that this user can have subordinate ids, and
+`rootless.why_no_namespaces` whether AppArmor restricts user namespaces.
+
 Source: user_namespaces(7), newuidmap(1).
 """
 
@@ -42,13 +46,14 @@ def open_spawner_namespace(data_dir: Path) -> int | None:
     if ImageStoreLayout(data_dir / "images").has_images_without_id_maps:
         # Version 0.4.0 has unpacked these images with a single owner. With subordinate ids, the node would
         # have to pull them again, and their containers could no longer write to their volumes.
+        # PREDATE_IDS_MESSAGE is "are older than its subordinate ids".
         raise UserNamespaceUnavailable(
             rootless.why_no_ids()
             or f"the agent's images {rootless.PREDATE_IDS_MESSAGE}: stop their pods, run "
             "`orchestra image prune`, and start the agent again"
         )
-    # The spawner is found by the node's tag, a random number that is stored twice in the data directory. An
-    # agent without a tag has never run.
+    # The spawner is found by the node's tag, a random number that marks the node's processes. It is stored
+    # twice in the data directory. An agent without a tag has never run.
     files = SpawnerFiles(data_dir)
     if not files.tag.exists() and not files.tag_copy.exists():
         return None

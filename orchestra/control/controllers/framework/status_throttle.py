@@ -3,6 +3,7 @@
 When hundreds of nodes are lost, thousands of workloads each lose a few pods. Writing every intermediate
 status of each workload would take several times as long as replacing the pods. So during such a *burst* (see
 `pod_bursts`), the ReplicaSet and endpoint controllers ask `StatusThrottle` before a write that can wait.
+A *key* identifies the object that a controller reconciles, as in its work queue.
 """
 
 import asyncio

@@ -1,8 +1,9 @@
 """Checks whether NetworkPolicies let the nodes' HTTP proxy reach a pod.
 
-This is part of the diagnosis of why a site is down. `services.py` calls it for the backends of Ingresses and
-routes. The policies are evaluated by `objects/traffic`, in which a `PolicyEvaluator` is a set of policies and
-namespaces, and a `TrafficEndpoint` is the source or the destination of a connection.
+That proxy runs on the nodes, and serves Ingresses and the routes of the Gateway API. This module is part of
+the diagnosis of why requests through them fail, and `services.py` calls it for their backends. The policies
+are evaluated by `objects/traffic`, in which a `PolicyEvaluator` is a set of policies and namespaces, and a
+`TrafficEndpoint` is the source or the destination of a connection.
 """
 
 from functools import cached_property, partial
@@ -43,13 +44,14 @@ class ProxyPolicies:
 
     def __init__(self, sources: InsightSources) -> None:
         self._sources = sources
+        # The hub holds the node daemons' connections to this server. Only its informers are used here.
         self._informers = sources.hub.informers
         self._policies = self._informers.of(kinds.NETWORK_POLICY)
         # By namespace: an index that finds the policies which select a pod.
         self._selections: dict[str, PolicySelections] = {}
 
     async def check(self, pod: core.Pod, address: str, port: int) -> Observation | None:
-        """Returns a fault if the policies block the proxy from a TCP port of a pod, and otherwise None."""
+        """Returns a finding for the user if the policies block the proxy from a pod's TCP port, or None."""
         namespace = pod.metadata.namespace
         names = sorted((await self._selections_of(namespace)).policy_names(pod))
         # `own_addresses` is empty if the pod has finished, or uses its node's address.
@@ -62,13 +64,18 @@ class ProxyPolicies:
         isolating = []
         # NetworkPolicies are additive, so they can be evaluated one at a time.
         for name in names:
+            # Let other tasks run if long responses have used up their time in this event loop iteration.
             await yield_if_due(for_response=True)
             if (policy := self._policies.get(namespace, name)) is None:
                 continue
+            # The evaluator gets one policy, no pods, and the namespace kube-system.
             evaluate = partial(
                 PolicyEvaluator([policy], (), () if system is None else [system]).verdict, connection
             )
+            # "insight" names the queue in which the work waits for a thread.
             verdict = await compute_in_thread_if(policy.ByteSize() > _SMALL_POLICY_BYTES, evaluate, "insight")
+            # ALLOWED: a rule of this policy admits the connection. DENIED: the policy isolates the pod, and
+            # none of its rules does. Any other reason means that the policy does not apply.
             if verdict.ingress.reason is Reason.ALLOWED:
                 return None
             if verdict.ingress.reason is Reason.DENIED:
@@ -78,7 +85,7 @@ class ProxyPolicies:
         which = "NetworkPolicy" if len(isolating) == 1 else "NetworkPolicies"
         policy_names = abbreviated_list(isolating)
         text = f"No rule of the {which} {policy_names} lets the proxy reach port {port} of its pods."
-        # Only users who may list the namespace's NetworkPolicies see the text.
+        # BAD means that requests fail. Only users who may list the namespace's NetworkPolicies see the text.
         return Observation(pb.BAD, text, (listing(kinds.NETWORK_POLICY, namespace),), _ADVICE)
 
     async def _selections_of(self, namespace: str) -> PolicySelections:
@@ -86,6 +93,7 @@ class ProxyPolicies:
             selections = self._selections[namespace] = PolicySelections()
             for name in self._policies.names(namespace):
                 await yield_if_due(for_response=True)
+                # A change from None adds the policy to the index.
                 selections.policy_changed(None, self._policies.get(namespace, name))
         return self._selections[namespace]
 
@@ -98,5 +106,6 @@ class ProxyPolicies:
         for name in proxy_nodes:
             node = self._informers.find(kinds.NODE, "", name)
             if node is not None and node.spec.podCIDRs:
+                # The first endpoint is the node's proxy. PROXY_ENDPOINT is a proxy without a node or address.
                 return next(proxy_and_dns_endpoints(node), PROXY_ENDPOINT)
         return PROXY_ENDPOINT

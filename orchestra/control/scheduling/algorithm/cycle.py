@@ -1,14 +1,18 @@
 """The scheduling cycle: chooses the best node for a pod by running the filter and score plugins.
 
-The scheduler uses it, and so do the rebalancer, the node autoscaler and `orchestra why` on their own views of
-the cluster. Unlike kube-scheduler it does not iterate over nodes, because filters and scores return cached
-bitmasks of nodes (NodeSet).
+The scheduler uses it. So do, on their own views of the cluster, the rebalancer (which moves running pods),
+the node autoscaler and `orchestra why` (which explains why a pod is pending). Unlike kube-scheduler it does
+not iterate over nodes, because filters and scores return cached bitmasks of nodes (NodeSet). Each node has a
+number, which is its position in these masks, and `node.bit` is the mask of that node alone.
 
 A "shape" (PodShape) has the fields of a pod that affect scheduling. There are three kinds of filters: node
 filters read only the Node object, capacity filters check resources and host ports, and inter-pod filters
 check affinity and topology spread. The latter return an Exclusion for each rule: the nodes that it rules out.
+`Candidates` has the nodes that pass the node and inter-pod filters. Their capacity is checked only on demand:
+`find_node` searches a set for a node with room, and `shortages` lists why one node has no room.
 
-While a work budget is in force (see `model/work_budget.py`), the methods may raise DecisionPaused.
+A caller may limit the work of one call, so that it does not block the event loop (`model/work_budget.py`).
+The methods then raise DecisionPaused at that limit, and repeating the call continues the work.
 """
 
 from collections import Counter
@@ -90,6 +94,7 @@ class SchedulingCycle:
         """Chooses the best node for a pod of this shape."""
         # Steps of 2**32 divided by the golden ratio spread ties evenly over the nodes, and are deterministic.
         self._tie_breaker = (self._tie_breaker + 0x9E3779B1) & 0xFFFFFFFF
+        # The node number at which the search starts.
         start = self._tie_breaker * len(self.view.node_index.by_number) >> 32
         if (node := BestNodeSearch(self._candidates(shape), start).node) is not None:
             return ScheduleResult(node.name)
@@ -117,7 +122,8 @@ class SchedulingCycle:
         nodes = self.view.node_index
         pinned_name = "" if shape.affinity is None else pinned_node(shape.affinity)
         if pinned_name:
-            # Each pod of a DaemonSet has an affinity to one node, and must not cost a pass over all nodes.
+            # The pod's affinity requires one node by name. Each pod of a DaemonSet has such an affinity, and
+            # must not cost a pass over all nodes.
             by_reason: dict[str | None, NodeSet] = {affinity.REJECTION_REASON: nodes.all}
             node = nodes.by_name.get(pinned_name)
             if node is not None:
@@ -135,12 +141,14 @@ class SchedulingCycle:
     def potential_nodes(self, shape: PodShape) -> NodeSet:
         """Returns the nodes where preemption might help: those that only other pods can keep the pod off."""
         nodes = self._nodes_by_reason(shape).get(None, 0)
+        # An exclusion is resolvable if evicting pods may lift it.
         return nodes & ~union(
             exclusion.nodes for exclusion in self.exclusions(shape) if not exclusion.is_resolvable
         )
 
     def exclusions(self, shape: PodShape) -> list[Exclusion]:
         """Returns the affinity and spread rules that exclude at least one node."""
+        # No rule can apply if the pod has none, and no placed pod has an affinity or anti-affinity term.
         if shape.rules is NO_RULES and not self.view.topology.has_terms:
             return []
         return [
@@ -204,6 +212,7 @@ class SchedulingCycle:
         found = []
         for exclusion in self.exclusions(shape):
             if exclusion.nodes & node.bit:
+                # This counts, for each topology domain, the pods that the rule selects (`counter.query`).
                 counter = exclusion.counter
                 domain = node.labels.get(exclusion.key)
                 if counter is None or not counter.count_at(node):
@@ -211,8 +220,8 @@ class SchedulingCycle:
                     continue
                 uids = (
                     uid
-                    for near in counter.nodes_with_pods_near(node)
-                    for uid, other in self.view.pods_on(near.name).items()
+                    for node_in_domain in counter.nodes_with_pods_near(node)
+                    for uid, other in self.view.pods_on(node_in_domain.name).items()
                     if self.view.topology.matches(other, counter.query)
                 )
                 found.append(

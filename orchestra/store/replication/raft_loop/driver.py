@@ -1,8 +1,10 @@
-"""The Raft loop of a member: it does all I/O for the Raft algorithm. `Member` creates and runs it.
+"""The Raft loop of a member (one replica of the store): it does all I/O for the Raft algorithm.
 
-The "core" (`RaftCore`) is that algorithm. The driver passes it messages, ticks and proposals, and gets back a
-`Ready`: a batch of entries to persist, messages to send, and committed entries to apply to the "machine", the
-key-value state machine. A "mark" is a snapshot's metadata: its last index and term, and the members there.
+`Member` creates and runs it. The "core" (`RaftCore`) is that algorithm, and `core.node` is this member's ID.
+The driver passes the core messages, ticks and proposals, and gets back a `Ready`: a batch of entries to
+persist, messages to send, and committed entries to apply to the "machine", the key-value state machine. A
+Ready may also have `chunks` of a snapshot from the leader, and `install` is that snapshot's mark once it is
+complete. A "mark" is a snapshot's metadata: its last index and term, and the members at that index.
 
 While a write to disk takes long, a second "interim" task does all the work that needs no disk: heartbeats,
 reads, replication, and applying what the other members have committed. So a slow disk delays only the writes
@@ -153,7 +155,14 @@ class RaftDriver:
         events: DriverEvents,
         watch: Callable[[asyncio.Task[None]], None],
     ) -> None:
-        """Creates the driver. It passes each task that it starts to `watch`, which handles failures."""
+        """Creates the driver.
+
+        requests: the callers' pending writes (`proposals`), linearizable reads (`reads`) and requests that
+            only the leader can answer (`leader`). It also has the `wakeup` on which the idle loop waits.
+        links: the connections to the other members.
+        log_io: the thread that writes the log to disk.
+        watch: gets each task that the driver starts, and handles the task's failure.
+        """
         self._watch = watch
         # The interim task, while a slow write is in progress. Setting this to None makes the task end.
         self._interim_task: asyncio.Task[None] | None = None
@@ -173,6 +182,7 @@ class RaftDriver:
         )
         self._forwarder = ProposalForwarder(core, self._proposals, links.send, lambda: applier.applied_term)
         self._snapshot_receiver = SnapshotReceiver(directory, log_io)
+        # It measures the latency to the other members with probes, and starts leadership transfers.
         self.leader_transferrer = LeaderTransferrer(core, links, self.writer)
         self._trimmer = LogTrimmer(applier.machine.applied_index, settings)
         self._ticker = Ticker(settings.tick_ms / 1000, self._wakeup.wake)
@@ -191,6 +201,7 @@ class RaftDriver:
         self._stopping = False
         # Whether this member has applied a configuration that includes it. Only after that does one without
         # it mean a removal: a new member first applies the configurations from before it was added.
+        # `directory.mark` is the mark of the newest snapshot on disk, and has the index 0 if there is none.
         self._has_joined = directory.mark.index > 0 and core.node in directory.mark.configuration.all_members
 
     async def run(self) -> None:
@@ -205,6 +216,7 @@ class RaftDriver:
                 if not (ready.entries or ready.hard_state or ready.chunks):
                     await self._finish(ready)
                 elif await self._persist(ready):
+                    # `current_ready` is `ready` without the work that the interim task has done meanwhile.
                     await self._finish(core.current_ready)
                     self._events.on_log_persisted()
                 if self._stopping:
@@ -265,6 +277,7 @@ class RaftDriver:
         self.core.report_reachable(peer)
         if peer == self.core.leader:
             self._forwarder.resend(self._loop.time())
+            # Setting the leader, even the same one, resends the requests that wait for its answer.
             self._requests.leader.set_leader(peer)
 
     async def call_core(self, function: Callable[[RaftCore], T]) -> T:
@@ -304,8 +317,8 @@ class RaftDriver:
         core = self.core
         self._links.set_configuration(core.configuration)
         self._events.on_state_changed()
-        # The only member of a cluster needs neither heartbeats nor elections. But it needs ticks until it has
-        # given up on the members that were removed.
+        # The only member of a cluster needs neither heartbeats nor elections. But it needs ticks until the
+        # connections to removed members, which stay open for a while, have expired.
         is_alone = core.role is RaftRole.LEADER and not (core.has_followers or self._links.has_removed_peers)
         self._ticker.set_enabled(not is_alone)
         if self._proposals.unsent_count:
@@ -314,6 +327,7 @@ class RaftDriver:
             self._reads.send_request(core)
 
     def _tick(self) -> None:
+        # A member is stalled while its disk is full or hangs. It then does not become a candidate.
         self.core.set_stalled(self.writer.is_stalled)
         self.core.tick()
         self._links.tick()
@@ -414,6 +428,7 @@ class RaftDriver:
         while position < len(entries):
             if position:
                 await asyncio.sleep(0)
+            # The applier may stop before the end of the slice. `applied_index` shows how far it got.
             self._applier.apply_slice(entries[position : position + SLICE_ENTRIES])
             self._reads.set_applied_index(machine.applied_index)
             position = machine.applied_index + 1 - entries[0].index
