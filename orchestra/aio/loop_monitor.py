@@ -46,7 +46,8 @@ _IDLE_AFTER_SECONDS: Final = 0.5
 _LOG_AGAIN_SECONDS: Final = 60.0
 _LOGGED_LOCATIONS_MAX: Final = 100
 _FRAMES_MAX: Final = 14
-# A thread whose innermost call is in one of these modules is waiting, and so has not delayed the loop.
+# A thread whose innermost call is in one of these modules is waiting, and so has not delayed the loop. The
+# threads of the replicated store mostly wait for the disk or for a timer.
 _WAITING_THREADS: Final = ("threading.", "concurrent.futures.", "store.replication.")
 
 

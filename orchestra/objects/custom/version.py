@@ -1,7 +1,8 @@
 """One API version of a custom kind: its names, schema, subresources and table columns.
 
-`definition.py` creates the versions, and the store and the APIs use them like the `Resource` of a built-in
-kind.
+`definition.py` creates a `CustomDefinition` from each CustomResourceDefinition, with an `AddedKind` (the
+kind's names, which all versions share) and a `CustomVersion` for each version. The store and the APIs use a
+version like the `Resource` of a built-in kind, which describes that kind in one API group and version.
 
 A CustomObject keeps its "content" (everything except apiVersion, kind and metadata) as JSON bytes. An object
 is "normalized" if its content has been pruned and defaulted. Its `schemaHash` then identifies the schema that
@@ -38,9 +39,13 @@ _serials: Final = count()
 
 
 class CustomVersion(Resource, CustomVersionForm):
-    """A custom kind in one API version. The base classes document the members that it overrides."""
+    """A custom kind in one API version. The base classes document the members that it overrides.
 
-    # The CustomDefinition to which this version belongs, or after its `retire` a weak proxy of it.
+    `CustomVersionForm` is the interface that server-side apply needs of it.
+    """
+
+    # The CustomDefinition to which this version belongs. Once that is replaced or deleted, it is a weak
+    # proxy, so that no reference cycle keeps the two alive.
     definition: Any
 
     def __init__(
@@ -63,6 +68,7 @@ class CustomVersion(Resource, CustomVersionForm):
         # A cache key that distinguishes this version from those of earlier definitions of the same kind.
         self.serial = next(_serials)
         self.scalable = spec.subresources.HasField("scale")
+        # This reads and writes the fields that the scale subresource exposes, such as the replicas.
         self.scale = ScalePaths(spec.subresources.scale) if self.scalable else None
         self.replicas_path = self.scale.spec_replicas_path if self.scale else ()
         self.selectable = tuple(each.jsonPath.removeprefix(".") for each in spec.selectableFields)
@@ -87,7 +93,7 @@ class CustomVersion(Resource, CustomVersionForm):
     def schema(self) -> CustomSchema:
         """The schema, which the first access compiles."""
         schema = CustomSchema(self.props())
-        # Compile it now, because `is_slow_to_load` is false once this property is cached.
+        # Reading `root` compiles it. Do so now, since `is_slow_to_load` is false once `schema` is cached.
         _ = schema.root
         return schema
 
@@ -119,6 +125,7 @@ class CustomVersion(Resource, CustomVersionForm):
         return obj
 
     def to_stored(self, obj: Any) -> Any:
+        """Returns the object in the form in which it is stored. That only needs `adopt`."""
         return self.adopt(obj)
 
     def replicas(self, obj: custom.CustomObject) -> int:
@@ -127,7 +134,7 @@ class CustomVersion(Resource, CustomVersionForm):
         return self.scale.replicas(content_of(obj)) or 0
 
     def normalize(self, obj: custom.CustomObject) -> list[FieldProblem]:
-        """Prunes and defaults an incoming object in place. Returns the problems from `CustomSchema.prune`.
+        """Prunes and defaults an incoming object in place. Returns its unknown and malformed fields.
 
         Raises: BadRequest if its content is not a JSON object, or exceeds the limits on size and depth.
         """
@@ -174,6 +181,7 @@ class CustomVersion(Resource, CustomVersionForm):
             content = content_of(obj)
             self.schema.prune(content)
             obj.content = encoded_content(content)
+            # Defaults may still be missing, and 0 marks the object as not normalized.
             obj.schemaHash = 0 if self.schema.has_defaults else self.schema_hash
         self.adopt(obj)
         return obj

@@ -1,4 +1,4 @@
-"""Field documentation for dynamic resource allocation: ResourceClaims, devices, slices and device taints.
+"""Field documentation for dynamic resource allocation: ResourceClaims, ResourceSlices and DeviceTaintRules.
 
 `orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
 name. The field name "" describes the message itself.

@@ -1,6 +1,7 @@
 """Turns PyYAML's syntax errors into messages that name the character or word at fault, and how to fix it.
 
-`yaml_reader` and `settings` call it. The result is an `Unreadable` exception with the line number.
+The readers of manifests and of configuration files call it. The result is an `Unreadable` exception with the
+line number. The module `invisible` finds and names characters that an editor does not show.
 """
 
 import json

@@ -113,6 +113,7 @@ class ConfigCache:
 
     def dump(self) -> bytes:
         """Serializes all objects for `load`. The result contains Secrets in plain text."""
+        # `Orders` is a batch of updates, and `synced` says that the batch completes the full list.
         updates = wire.Orders(synced=self.complete)
         for config in self._objects.values():
             envelope = updates.orders.add().object

@@ -2,6 +2,9 @@
 
 They come from the running program, from a wheel, or from a checkout. Together they form a "release", which is
 named by Orchestra's version and a hash of the files.
+
+A `PackedFile` has a path within the release's archive, the content, and optionally the path of a local file
+whose cached bytecode is reused if it has the same content.
 """
 
 import asyncio
@@ -54,7 +57,7 @@ class ReleaseSource:
 async def read_source(source: str, workspace: BuildWorkspace) -> ReleaseSource:
     """Reads Orchestra's files from a wheel or a checkout, or from the running program if `source` is empty.
 
-    `workspace` provides a scratch folder for building a checkout, and prints progress lines with `say`.
+    `workspace` provides a scratch folder for building a checkout, and prints progress lines with `report`.
 
     Raises: OrchestraError, OSError.
     """
@@ -138,6 +141,7 @@ async def _build_wheel(checkout: Path, workspace: BuildWorkspace) -> Path:
     workspace.report(f"pip builds a wheel of {checkout}")
     folder = workspace.new_path()
     arguments = "--no-deps", f"--wheel-dir={folder}", str(checkout)
+    # `needed_by` is only for the error message if pip is missing.
     if failure := await run_pip("wheel", *arguments, needed_by=str(checkout)):
         raise OrchestraError(f"pip cannot build a wheel of {checkout}:\n{failure}")
     (wheel,) = folder.glob("*.whl")

@@ -111,6 +111,7 @@ def encode_in_vxlan(source: Ip, destination: Ip, peer_primary_cidr: IpNetwork, p
         pseudo_header = addresses + struct.pack("!II", len(message), ICMP[6])
         packet = header + addresses + _with_checksum(message, _ICMP_CHECKSUM_OFFSET, pseudo_header)
     vxlan = struct.pack("!B3xI", _VXLAN_HAS_VNI, vni_of(peer_primary_cidr) << 8)
+    # A device's MAC address is computed from its address in the pod network, so no ARP is needed.
     ethernet = mac_of(gateway_of(peer_primary_cidr)) + mac_of(source) + ETHER_TYPES[version].to_bytes(2)
     return vxlan + ethernet + packet
 
