@@ -80,6 +80,7 @@ class Invocation:
             reader = BlockingReader(self.session.settings.server, self.session.credentials)
         except OrchestraError as error:
             return self._report(error)
+        # Inside this block, the session uses `reader` as its client.
         with self.session.blocking(reader):
             request = self.command.run(self.session)
             try:
@@ -119,7 +120,11 @@ def report_error(
     verbose: bool,
     lines: Callable[[Exception], list[str]] = format_error,
 ) -> int:
-    """Prints the error of a verb to `errors`. Returns the exit code."""
+    """Prints the error of the command named `verb` to `errors`. Returns the exit code.
+
+    `lines` turns the error into the lines to print.
+    """
+    # The encoding error that an argument which is not UTF-8 causes becomes a UsageError.
     error = explain_encoding_error(error)
     if isinstance(error, UsageError):
         errors.write(f"error: {error}{_help_hint(verb, str(error))}\n")

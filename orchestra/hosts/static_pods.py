@@ -47,6 +47,7 @@ def read_static_pod(path: Path, uid: str, node: str) -> core.Pod | str:
     meta.generation = 1
     meta.name = f"{meta.name}-{node}"
     meta.namespace = meta.namespace or "default"
+    # These are kubernetes.io/config.hash, and kubernetes.io/config.source with the value "file".
     meta.annotations[HASH] = uid
     meta.annotations[SOURCE] = FROM_FILE
     pod.spec.nodeName = node

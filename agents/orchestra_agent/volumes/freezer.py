@@ -21,13 +21,16 @@ from orchestra_agent.runtime.spawner.control_groups import cgroupfs
 
 LOCK_FILE: Final = "pause.lock"
 _V1_FREEZER_FILE: Final = "freezer.state"
-# Matches the path of a container's own cgroup, without any child cgroups that its programs have created.
+# Matches the path of a container's own cgroup, .../orchestra-NODE/POD/CONTAINER, without any child cgroups
+# that its programs have created. The regular expression is compiled at its first use.
 _CONTAINER_CGROUP: Final = lazy_pattern(r".*/orchestra-[0-9a-f]+/[^/]+/[^/]+")
 
 
 def freezer_file_of(pid: int) -> str:
     """Returns the freezer file of a process's container, or "" if it has none that we may write."""
+    # The path of the process's cgroup, by controller.
     groups = cgroupfs.groups_of(f"/proc/{pid}")
+    # `mount_root` is the cgroup that is mounted at `mount_point`.
     for controller, mount_point, mount_root in cgroupfs.mounts("/proc/self"):
         # The controller "" is the unified hierarchy of cgroup v2.
         if controller not in ("freezer", ""):
@@ -48,6 +51,7 @@ def freeze(freezer_file: str) -> None:
 
 def is_frozen(freezer_file: str) -> bool:
     """Returns whether all processes of a container are frozen or gone."""
+    # `read` returns "" if the cgroup is gone.
     if freezer_file.endswith(_V1_FREEZER_FILE):
         return cgroupfs.read(freezer_file).strip() in ("FROZEN", "")
     return "frozen 0" not in cgroupfs.read(f"{os.path.dirname(freezer_file)}/cgroup.events")

@@ -1,6 +1,7 @@
 """Implements `orchestra create poddisruptionbudget` and `create quota`, which build objects from flags.
 
-They take the same flags as kubectl's. `create.py` registers them.
+They take the same flags as kubectl's. `create.py` registers them. A `ChangePrinter` sends the object to the
+cluster and prints a line about it (`create`), or prints the object itself if -o asks for that (`finish`).
 """
 
 import re
@@ -72,6 +73,7 @@ async def _create_quota(session: Session) -> int:
         if not name or not amount:
             raise UsageError(f'--hard takes RESOURCE=AMOUNT, such as pods=10, not "{pair}"')
         try:
+            # The canonical form of the quantity 0.5 is 500m, for example.
             quota.spec.hard[name].string = canonical(amount)
         except ValueError as error:
             raise UsageError(f"--hard: {error}") from None
@@ -81,6 +83,7 @@ async def _create_quota(session: Session) -> int:
     return 0
 
 
+# MANAGED_FIELDS is --show-managed-fields.
 _COMMON_FLAGS = (DRY_RUN, OUTPUT, MANAGED_FIELDS, FIELD_MANAGER, VALIDATE)
 POLICY_COMMANDS = (
     *(

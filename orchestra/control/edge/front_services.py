@@ -4,6 +4,11 @@ A front is a port on which the proxies listen. A front Service has one port for 
 selector: this module writes its EndpointSlices, whose endpoints are the nodes that serve these fronts.
 `ingress/fronts.py` maintains one such Service for all Ingresses, and `gateways/status_writer.py` one for each
 Gateway.
+
+`Proxies` collects what the nodes report about their proxies. Its `front_status` has the nodes that serve a
+front, each with its addresses and the port number there. `OwnWrites` writes objects and remembers each write
+under a key, so that `wait_until_cached` can wait until the informers show it. `unless_gone` ignores the
+failure of a write whose object was deleted or replaced.
 """
 
 import hashlib
@@ -59,19 +64,21 @@ class FrontServices:
     @property
     def has_pool(self) -> bool:
         """Whether the cluster has a pool of load-balancer addresses. The default ServiceCIDR records it."""
+        # KUBERNETES is the default ServiceCIDR's name. `ranges_of` reads the cluster's IP ranges from it.
         default = self._cidrs.get("", KUBERNETES)
         return default is not None and bool(ranges_of(default).pool)
 
     def subscribe(self, changed: Callable[[Key], None]) -> list[Callable[[], None]]:
         """Calls `changed` with the key of a front Service when it or one of its EndpointSlices changes.
 
-        Callers must also call `apply()` on `Edge.front_status_changed`. Returns the functions that
-        unsubscribe.
+        Callers must also call `apply()` when the nodes that serve a front change, which the signal
+        `Edge.front_status_changed` announces. Returns the functions that unsubscribe.
         """
 
         def handler(old: ApiObject | None, new: ApiObject | None) -> None:
             obj = next((each for each in (new, old) if each and is_front_service(each)), None)
             if obj is not None:
+                # SERVICE_NAME is the label in which an EndpointSlice names its Service.
                 changed((obj.metadata.namespace, obj.metadata.labels.get(SERVICE_NAME, obj.metadata.name)))
 
         return [self._services.subscribe(handler), self._slices.subscribe(handler)]
@@ -134,6 +141,7 @@ class FrontServices:
         node_ports = {port.port: port.nodePort for port in spec.ports if port.nodePort and self.has_pool}
         del spec.ports[:]
         for front in fronts:
+            # A Gateway's front has a separate `target_port` on the nodes. For any other front it is 0.
             target = intstr.of(front.target_port or front.port)
             port = spec.ports.add(name=_port_name(front), protocol="TCP", port=front.port, targetPort=target)
             if front.port in node_ports:
@@ -142,10 +150,12 @@ class FrontServices:
     async def _reconcile_slices(self, service: core.Service, fronts: Sequence[routes.Front]) -> None:
         key = key_of(service)
         statuses = {_port_name(front): self._proxies.front_status(front.name) for front in fronts}
+        # This index finds objects by the uid of their controlling owner.
         owned = self._slices.by_index(BY_CONTROLLER, service.metadata.uid)
         stale = {each.metadata.name: each for each in owned if is_front_service(each)}
         if stale and not all(each.is_known for each in statuses.values()):
-            # Some nodes have not reported yet, as after a change of leader. They must keep their endpoints.
+            # Some nodes have not reported yet, as after another master has taken over the controllers. They
+            # must keep their endpoints.
             return
         for wanted in _desired_slices(service, {name: each.nodes for name, each in statuses.items()}):
             if (live := stale.pop(wanted.metadata.name, None)) is None:
@@ -205,8 +215,8 @@ def _desired_slices(
         ports_by_node = {node: ports for node, ports in ports_by_node.items() if len(ports) == most}
     slices: dict[str, discovery.EndpointSlice] = {}
     for (node_name, addresses), ports in sorted(ports_by_node.items()):
-        # The node's first address of each family. Loopback addresses are included: only the nodes of
-        # `orchestra up` have them, and those share a machine.
+        # The node's first address of each family. Loopback addresses are included: only the nodes of a local
+        # cluster (`orchestra up`) have them, and those share a machine.
         by_family = {f"IPv{ip.version}": str(ip) for ip in map(ip_address, reversed(addresses))}
         for family in service.spec.ipFamilies:
             if family not in by_family:

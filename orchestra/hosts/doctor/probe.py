@@ -1,7 +1,8 @@
-"""A standalone program that tests whether hosts reach each other's ports, for `orchestra fleet up`.
+"""A standalone program that tests whether hosts reach each other's ports.
 
-Its source is sent to each host over SSH, so it imports nothing of Orchestra, and must run on Python 3.6. It
-is run in three steps: "listen" on the target hosts, "dial" on the source hosts, and "stop" on the targets.
+`orchestra fleet up`, which launches a cluster on remote hosts, sends its source to each host over SSH. So it
+imports nothing of Orchestra, and must run on Python 3.6. It is run in three steps: "listen" on the target
+hosts, "dial" on the source hosts, and "stop" on the targets.
 
 Its arguments are the step, a token that identifies the host's listener, and the step's input as JSON. It
 prints the step's result as JSON. A slow listener does not change the result, because the kernel accepts

@@ -2,8 +2,9 @@
 
 `proxy.py` creates one for each client that it accepts. A connection has two *sides*: the socket to the
 client, and the socket to the endpoint (the backend). The *balancer* chooses among the endpoints of one port
-of a Service. While the Service is scaled to zero, the balancer's *gate* holds new connections until a pod
-listens. `ProxySide` is also used by the code that holds the ingress proxy's requests.
+of a Service, which are in its `route.addresses`. While the Service is scaled to zero, the balancer's *gate*
+holds new connections until a pod listens. `ProxySide` is also used by the code that holds HTTP requests for
+such Services.
 
 This uses asyncio's transports rather than streams: bytes go from one socket's callback into the other
 socket's buffer, and a full buffer pauses reading on the other side.
@@ -150,8 +151,9 @@ class _Backend(ProxySide):
 
 
 class ConnectionRegistry(Protocol):
-    """The part of NodePortProxy that a connection uses."""
+    """The part of NodePortProxy, the class of the userspace proxy, that a connection uses."""
 
+    # The endpoints that have failed to accept a connection. The balancer chooses them last.
     unhealthy: UnhealthyEndpoints
 
     def admit(self, connection: "ProxiedConnection") -> bool:
@@ -208,6 +210,7 @@ class ProxiedConnection:
         while not transport.is_closing():
             gate = self._balancer.gate
             if gate is not None and gate.holds:
+                # `hold` waits for a pod. It returns False if the connection is refused, as after a timeout.
                 if not await gate.hold(transport):
                     transport.abort()
                     return
@@ -231,6 +234,7 @@ class ProxiedConnection:
                 if self._balancer.may_be_asleep and now < accepted_at + HOLD_SECONDS:
                     started_at = now
                 wait_s = min(started_at + max_wait_s - now, _RETRY_S if tried else _WAIT_FOR_ENDPOINT_S)
+                # This returns False if no time is left, or if too many connections wait already.
                 if not await self._balancer.wait_for_change(wait_s):
                     transport.abort()
                     return
@@ -251,10 +255,13 @@ class ProxiedConnection:
         self._unanswered = address
         try:
             async with asyncio.timeout(timeout_s):
+                # `connect` opens the socket in the network namespace from which the address can be reached.
                 await connect(lambda: backend, address.host, address.port)
         except (OSError, ValueError, OverflowError) as error:
             # ValueError and OverflowError: the EndpointSlice has an invalid address or port.
             self._release(address)
+            # UNREACHABLE has the errors which suggest that the whole machine is down. The other endpoints at
+            # its IP address then count as unhealthy too.
             unreachable = isinstance(error, TimeoutError) or getattr(error, "errno", 0) in UNREACHABLE
             self._proxy.unhealthy.add(address, unreachable=unreachable)
             return None

@@ -1,7 +1,8 @@
 """Pairs each ValidatingAdmissionPolicy with its bindings, and matches both against requests.
 
-`reviewer.py` calls `bound_policies` once for each snapshot of the admission configurations. A "form" (a
-`Resource`) is one API group and version in which a kind is served.
+`reviewer.py` calls `bound_policies` once for each snapshot of the stored policies, bindings and webhook
+configurations. A "form" (a `Resource`) is one API group and version in which a kind is served. `Attributes`
+describes a request under admission, and its `form` is the one that the client has used.
 """
 
 from collections import defaultdict
@@ -34,7 +35,7 @@ class DefinitionTracker(Protocol):
 
 
 class ParameterSource(Protocol):
-    """The part of ObjectStore that policies use to read their parameter objects."""
+    """The part of ObjectStore, the API server's object storage, that policies use to read parameters."""
 
     @property
     def defined(self) -> DefinitionTracker:
@@ -59,6 +60,7 @@ class _ResourceMatcher:
             for rules in (match.resourceRules, match.excludeResourceRules)
         )
         self._is_equivalent = match.matchPolicy != "Exact"
+        # The namespaceSelector and the objectSelector.
         self.selectors = MatchSelectors(match)
 
     def matching_form(self, attributes: Attributes) -> Resource | None:
