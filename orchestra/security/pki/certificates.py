@@ -4,8 +4,9 @@ Certificates and private keys are PEM, and public keys given as bytes are compre
 named `signer` is the private key of the issuing CA.
 
 The certificates are valid from 1970 to 9999, so that neither a wrong clock nor a long shutdown locks a
-machine out. Instead, masters look each client up in the stored credentials, where it can be revoked. Only the
-certificate for a CertificateSigningRequest has real dates, because no master or agent depends on it.
+machine out. Instead, masters look each client's public key up in the "credentials", the cluster's records of
+its clients, where it can be revoked. Only the certificate for a CertificateSigningRequest has real dates,
+because no master or agent depends on it.
 """
 
 import hashlib
@@ -63,8 +64,10 @@ def reproducible_authority(key: bytes) -> bytes:
 def pinned_authority(pin: bytes) -> bytes:
     """Returns a CA certificate for `pin`, the CA's public key in a join string. Raises: UsageError.
 
-    A joining machine verifies the masters with it. It is signed with a throwaway key, which works because a
-    CA's name is derived from its key, and TLS does not check the signature of a trusted certificate.
+    A join string is the line that `orchestra token create` prints, with which a machine joins the cluster.
+    That machine verifies the masters with this certificate. It is signed with a throwaway key, which works
+    because a CA's name is derived from its key, and TLS does not check the signature of a trusted
+    certificate.
     """
     try:
         return authority_certificate(pin, new_key())
@@ -162,6 +165,7 @@ def _x509_name(text: str) -> x509.Name:
 
 
 def _authority_name(public_key: bytes) -> x509.Name:
+    # `key_id` is a hash of the key.
     return _x509_name(f"orchestra authority {key_id(public_key)}")
 
 

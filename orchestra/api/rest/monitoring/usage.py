@@ -2,6 +2,10 @@
 
 It replaces metrics-server for `kubectl top`, k9s and autoscalers. The node agents measure the usage, and
 `MetricsService` provides their reports. `assembly.py` registers the handlers.
+
+A call's `target` is what its URL names: the API group, the namespace, and the object's name or "" for a list.
+Its `route` describes the resource that is served there. A handler returns the response, or None if
+`send_body` has already streamed it.
 """
 
 from collections.abc import Sequence
@@ -89,6 +93,7 @@ def _resource_list(usage: metrics.Usage) -> dict[str, meta.Quantity]:
 
 async def _respond(call: RestCall, rows: Sequence[Row]) -> HttpResponse | None:
     """Answers with one object, a list or a Table, as the request asks. Raises: NotFound."""
+    # This chooses the format by the Accept header, and offers a conversion to a Table.
     response_format = call.negotiate_format(formats.TABLE)
     target = call.target
     if target.name and not rows:
@@ -131,7 +136,7 @@ async def _respond(call: RestCall, rows: Sequence[Row]) -> HttpResponse | None:
         }
         for obj, usage in rows
     )
-    # [:-1] removes the final line break.
+    # The default `ResponseFormat` is JSON. [:-1] removes the final line break.
     encoded = (formats.encode_document(formats.ResponseFormat(), row)[:-1] for row in rendered)
     return await call.send_body(
         response_format.media_type,

@@ -1,4 +1,7 @@
-"""Formats values as Go's package fmt does, so that `-o go-template` prints the same as with kubectl."""
+"""Formats values as Go's package fmt does, so that `-o go-template` prints the same as with kubectl.
+
+`to_go_bytes` encodes a string as UTF-8, and turns surrogates back into the invalid bytes that they stand for.
+"""
 
 import re
 from collections import deque
@@ -8,6 +11,7 @@ from orchestra.cli.printing.go_template.tokens import ESCAPES, TemplateError, to
 
 # A verb of printf, such as `%-8.2f`. The groups are the flags, the width, the precision and the letter.
 _VERB: Final = re.compile(r"%([-+ 0]*+)([0-9]{0,3})(?:\.([0-9]{0,3}))?(.?)", re.DOTALL)
+# The backslash escape of each character that has one, such as a tab, for the verb %q.
 _QUOTED: Final = {character: f"\\{letter}" for letter, character in ESCAPES.items()}
 _TYPES: Final = {bool: "bool", int: "int64", float: "float64", str: "string", list: "list", dict: "map"}
 

@@ -1,6 +1,7 @@
 """The functions that a template of `-o go-template` can call: Go's built-in ones, and kubectl's additions.
 
 Each raises TemplateError for a value that it does not accept. As in Go, strings are indexed by bytes.
+`to_go_bytes` and `from_go_bytes` convert to and from UTF-8, with surrogates for bytes that are not valid.
 """
 
 import base64
@@ -26,7 +27,7 @@ class Function(NamedTuple):
     arguments_min: int
     arguments_max: int = 100
     # Whether it reads every item of its list and map arguments. Then each item counts towards the limit on
-    # the steps of a template.
+    # the work that one execution of a template may do.
     reads_all: bool = False
 
 

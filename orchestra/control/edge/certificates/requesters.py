@@ -2,8 +2,12 @@
 
 Only one namespace, the host's owner, gets a certificate for a host. That is the first namespace with an
 Ingress, a Gateway or a route that has the host, for as long as it does. The owners are persisted as records
-(`acme_state.py`), so they survive a change of leader. A record has the namespace in `text`, and expires at
-`keep`. `controllers.py` fills the index, and `issuer.py` and `status.py` read it.
+(`acme_state.py`), so they survive when another master takes over the controllers. A record has the namespace
+in `text`, and expires at `keep`. `controllers.py` fills the index, and `issuer.py` and `status.py` read it.
+
+`DesiredCertificates` is what one object requests. `secrets` has the hosts for each Secret's name, and
+`named_hosts` has all of the object's hosts, even those without a certificate. `issuer` is "" if it requests
+nothing, and `problems` has the errors in the object. The `parent_wildcard` of "a.b.c" is "*.b.c".
 """
 
 import itertools
@@ -52,11 +56,14 @@ class Requester:
 
 
 class RequesterIndex:
-    """The index of all Ingresses and Gateways. `table` is the leader's route table, for the routes' hosts.
+    """The index of all Ingresses and Gateways.
 
+    table: the routing rules of the cluster's HTTP proxies, which tell the hosts of HTTPRoutes and GRPCRoutes.
     secret_changed: called with a Secret that needs a reconcile.
-    object_changed: called with an object whose status annotation may need an update.
-    retry_requested: called for each Secret of an object whose annotation RETRY has a new value.
+    object_changed: called with an object whose STATUS_ANNOTATION, which shows the state of its certificates,
+        may need an update.
+    retry_requested: called for each Secret of an object whose annotation RETRY has a new value. A user
+        changes it to end the back-off after a failed attempt to get a certificate.
     """
 
     def __init__(self, table: RouteTable) -> None:
@@ -168,7 +175,7 @@ class RequesterIndex:
     def _wildcard_owner(self, wildcard: str, namespace: str, owners: Records) -> str:
         """A wildcard is refused if another namespace names a host below it, unless it was issued before."""
         if namespace == SYSTEM_NAMESPACE:
-            # Any user who can read the Secrets there also has the private key of the cluster's CA.
+            # Any user who can read the Secrets of kube-system also has the private key of the cluster's CA.
             return namespace
         below = sorted(
             {*self._hosts_by_wildcard.get(wildcard, ()), *self._table.hosts_below(wildcard)} - {wildcard}
@@ -188,6 +195,7 @@ class RequesterIndex:
         """Returns the changes that record new owners, along with the deletion of obsolete records.
 
         found: the owner of each host. issued: the hosts for which `namespace` gets a certificate.
+        In the result, None deletes a record.
         """
         wanted = {host: owner for host, owner in found.items() if not host.startswith("*.")}
         if namespace != SYSTEM_NAMESPACE:

@@ -1,8 +1,10 @@
 """Records which user has created, changed or deleted which object, for the dashboard's history.
 
 Every API server process runs this admission plugin. After a write has committed, the plugin queues a record.
-A background task turns the records into "marks" (the history's entries), and sends them to the leader in
-batches.
+A background task turns the records into "marks" (the history's entries), and sends them in batches to the
+leader (the master that runs the controllers).
+
+An `ObjectName` is an object's kind, namespace and name, and its `ref` is the same as a protobuf message.
 """
 
 import asyncio
@@ -55,7 +57,7 @@ class _RecordedChange(NamedTuple):
 
 
 class ChangeRecorder(Plugin):
-    """Sees the writes of API callers after they are stored. Start `run` under a supervisor.
+    """Sees the writes of API callers after they are stored. Start `run` in a task that restarts on failure.
 
     `is_secret` returns whether a kind's field values must be kept out of the history.
     """
@@ -78,8 +80,9 @@ class ChangeRecorder(Plugin):
         return kind not in _ROUTINE_KINDS and subresource not in _ROUTINE_SUBRESOURCES
 
     def after_commit(self, request: Request, obj: ApiObject) -> None:
+        # The context variable CALLER has the authenticated caller of the current request.
         user = CALLER.get().user
-        # Writes by a node's agent are not recorded.
+        # Writes by a node's agent, for which `node` is set, are not recorded.
         if user.node:
             return
         self._has_changes.set()
@@ -124,6 +127,7 @@ class ChangeRecorder(Plugin):
             pending, self._pending = self._pending, []
             dropped, self._dropped = self._dropped, 0
             for change in pending:
+                # This lets other tasks run if this event loop iteration has used up its time budget.
                 await yield_if_due()
                 unsent.append(self._mark_of(change))
             if dropped:
@@ -144,6 +148,7 @@ class ChangeRecorder(Plugin):
             time=change.time_ns / NS_PER_SECOND,
             type=pb.Mark.CHANGE,
             subject=change.subject.ref,
+            # A mark's application is the workload to which its subject belongs.
             application=change.owner and change.owner.ref,
             reason=change.reason,
             user=change.user,

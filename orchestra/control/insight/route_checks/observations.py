@@ -1,7 +1,8 @@
-"""Defines `Observation`, the result of each check of an Ingress, a Gateway, a route or a Service.
+"""Defines `Observation`, the result of each check of an Ingress, a Gateway, a Gateway's route or a Service.
 
-The checks in this package produce observations. The dashboard's overview, `orchestra doctor` and `orchestra
-why` show them, after removing the details that the user has no permission to read.
+The checks in this package produce observations. The dashboard's overview shows them, and so do the commands
+`orchestra doctor`, which checks the cluster's health, and `orchestra why`, which explains one object's
+problems. The details that the user has no permission to read are removed first.
 """
 
 from collections.abc import Callable, Iterable
@@ -42,6 +43,7 @@ class Observation:
     # Whole sentences, in which "it" is the object.
     text: str
     # The RBAC permissions that a user needs to see the text and the advice, besides reading the object.
+    # Each `Attributes` is a verb, an API group, a resource and a namespace.
     required_permissions: tuple[Attributes, ...] = ()
     # How to fix the fault, and a shell command for that. Either may be "".
     advice: str = ""

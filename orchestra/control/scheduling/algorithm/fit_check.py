@@ -4,6 +4,7 @@ Volumes are local to a node, so pods have to follow when their volume moves. The
 moves volumes calls this check, through `Scheduler.why_unplaced`, to choose a target node.
 
 A "shape" has the fields of a pod that affect scheduling, and a ClusterView has nodes and the pods on them.
+A SchedulingCycle runs the scheduler's plugins against one ClusterView.
 """
 
 from collections.abc import Sequence
@@ -28,7 +29,8 @@ def why_unplaced(
     """Returns the name of a pod that would not fit on `node` and the reason, or "" if all `pods` fit.
 
     present: the pods that are on the node now. Pods that all of `pods` could preempt are ignored.
-    policies: finds the NetworkPolicy that selects a pod.
+    policies: its `first_of` names a NetworkPolicy that selects a pod. Such a pod fits only on a node that can
+        enforce NetworkPolicies.
     cluster: the scheduling cycle of the whole cluster. Without it, affinity and spread rules are not checked.
     """
     # Terminating pods stand in for their replacements only while no replacement exists.
@@ -40,6 +42,7 @@ def why_unplaced(
     view.set_node(node)
     for pod in present:
         if (
+            # FINISHED holds the phases Succeeded and Failed.
             pod.metadata.uid not in uids
             and pod.status.phase not in FINISHED
             and pod.spec.priority >= priority
@@ -59,6 +62,7 @@ def _why_excluded(
     """Checks affinity and spread in a dry run that removes `pods`, and adds `staying` to node `name`."""
     view = cycle.view
     target = cycle.view.nodes[name]
+    # Each pod's present node and shape, which are None if it is on no node.
     placed = [(view.node_of(pod.metadata.uid), view.placed_shape(pod.metadata.uid)) for pod in pods]
     with (
         view.without((view.nodes[node], shape) for node, shape in placed if node and shape),
@@ -67,6 +71,8 @@ def _why_excluded(
         remaining = [(pod.metadata.name, replace(shape_of(pod), is_terminating=False)) for pod in staying]
         while remaining:
             # A pod may have an affinity to another one of these, so any pod that fits is added next.
+            # An exclusion is a rule with the nodes that it rules out, as a bitmask with a `bit` for each
+            # node.
             reasons = [
                 next((each.reason for each in cycle.exclusions(shape) if each.nodes & target.bit), "")
                 for _, shape in remaining

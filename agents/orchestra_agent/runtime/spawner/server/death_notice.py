@@ -29,7 +29,7 @@ _DELAY_S = 0.02
 # The timeouts for connecting, and for the answer to a call that is not held open.
 _CONNECT_S = 1.0
 _ANSWER_S = 5.0
-# A broken call is retried after this pause, which doubles. The master waits a little longer than that.
+# A broken call is retried after this pause, which doubles up to the maximum.
 _RETRY_S = 0.03
 _RETRY_MAX_S = 1.0
 # The size of an HTTP/2 frame's header, two flags, and frame types. Source: RFC 9113 §4.1 and §6.
@@ -47,8 +47,8 @@ _GO_AWAY = 7
 class DeathNotice(Serializable):
     """The call that the spawner makes to a master when the agent has died, and the process that makes it."""
 
-    # The stored names of this class and its attributes, in the state that an upgrade of the spawner hands
-    # over (see `state`).
+    # At an upgrade, the spawner passes its `Serializable` objects to its new version. These are the names
+    # under which this class and some of its attributes are stored for that.
     STATE_NAME = "Will"
     STATE_FIELDS: ClassVar = {"call": "words", "hold_s": "stays_s", "sender": "speaker"}
 
@@ -68,6 +68,7 @@ class DeathNotice(Serializable):
 
     @classmethod
     def empty(cls) -> Self:
+        """Returns a notice with default values, which is then filled with the stored attributes."""
         return cls()
 
     def set(self, host: str, port: int, call: bytes, hold_s: float, tls: Sequence[str] = ()) -> None:
