@@ -3,6 +3,9 @@
 A restored store lists pods that ended long ago, and lacks the pods that serve now. Applying it at once would
 interrupt every Service. So the node keeps a Service's old EndpointSlices until the master sends a ready
 endpoint for it, and the pods behind the old slices keep running. `updates.py` calls this module.
+
+The "catalog" is the node's cache of Services and EndpointSlices. A `ServiceKey` is a namespace and a name,
+here of a slice as well as of a Service.
 """
 
 import asyncio
@@ -115,11 +118,12 @@ class RestoreGracePeriod:
         """Returns whether a pod that the master does not list may keep running, and if so records it."""
         uid = pod.metadata.uid
         spec = pod.spec
-        # The pods of the backup may need the same host ports.
+        # The pods of the backup may need the same host ports. Those of regular containers and sidecars count.
         has_host_ports = spec.hostNetwork or any(port.hostPort for port in long_running_ports(spec))
         # A pod that must not run twice (it is fenced by the at-most-one annotation, or has claims) may stay
         # only if its data is on this node, because its replacement can then start on no other node.
-        # `last_known` has the volumes that are or were stored on this node.
+        # `used_by` names the PersistentVolumes that a pod may have open, and `last_known` has those that are
+        # or were stored on this node.
         has_local_data = bool(self._volumes.used_by(uid) & self._volumes.last_known.keys())
         may_stay = not has_host_ports and (has_local_data or not (is_fenced(pod) or claim_names(pod)))
         is_serving = not self._serving.isdisjoint((uid, *addresses))

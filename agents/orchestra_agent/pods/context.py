@@ -74,6 +74,7 @@ class WorkerContext:
 
     # Replaced when the agent reloads its configuration.
     settings: AgentSettings
+    # The container runtime.
     runtime: Runtime
     # The node's name, address and allocatable resources.
     node: NodeFacts
@@ -106,7 +107,8 @@ class WorkerContext:
     loopback_addresses: LoopbackLookup = no_loopback_addresses
     # For the same pods: writes the names of Services into the pod's /etc/hosts.
     write_service_names: Callable[[core.Pod], Awaitable[None]] = _do_nothing
-    # Writes the ingress proxy's configuration before each start of its container. Raises: OSError.
+    # Called before each start of a container of the pod that proxies Ingress traffic on this node. It writes
+    # that proxy's configuration. Raises: OSError.
     prepare_proxy: Callable[[core.Pod], Awaitable[None]] = _do_nothing
     # The node's image store. With None, no images are pulled.
     images: Images | None = None
@@ -117,7 +119,8 @@ class WorkerContext:
     # How much longer than usual the master may need to take a deleted pod out of its Services on all nodes.
     # The master sets it for large clusters.
     drain_delay_ns: int = 0
-    # The uids of the starting pods whose Pending status is being held back (see `reporting.py`).
+    # The uids of the starting pods whose Pending status is not reported yet. Most pods are running a moment
+    # later, so the delay saves the master a write.
     delayed_reports: set[str] = field(default_factory=set)
 
     @property
@@ -130,4 +133,4 @@ class WorkerContext:
 
     def record(self, pod: core.Pod, event_type: str, reason: str, message: str) -> None:
         """Sends a Kubernetes Event about a pod as a whole. `event_type` is Normal or Warning."""
-        self.reporter.record(pod, instructions.RecordEvent(event_type, reason, message, ""))
+        self.reporter.record(pod, instructions.RecordEvent(event_type, reason, message, container=""))

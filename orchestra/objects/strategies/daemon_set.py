@@ -154,11 +154,13 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
             str(status.numberAvailable),
             labels_text(pod.nodeSelector),
             age(obj.metadata, now_ns),
+            # The cells of the columns CONTAINERS and IMAGES.
             *container_cells(pod.containers),
             selector_text(obj.spec.selector),
         ]
 
     def related_queries(self, obj: apps.DaemonSet) -> RelatedQuery:
+        """Returns the list request for the pods that `describe` gets as `related`."""
         return RelatedQuery(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
 
     def describe(self, out: Description, obj: apps.DaemonSet, related: "Sequence[core.Pod]") -> None:
@@ -191,6 +193,7 @@ def uses_surge(obj: apps.DaemonSet) -> bool:
     """Whether an update starts a node's new pod before it stops the old one."""
     strategy = obj.spec.updateStrategy
     surge = strategy.rollingUpdate.maxSurge
+    # `percent` returns 25 for "25%", and None for any other form.
     amount = intstr.percent(surge) if intstr.is_string(surge) else surge.intVal
     return strategy.type == "RollingUpdate" and bool(amount)
 
@@ -203,6 +206,7 @@ def _validate_selected_labels(errors: FieldErrors, obj: apps.DaemonSet) -> None:
     from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
 
     selector = obj.spec.selector
+    # REVISION_LABEL is "controller-revision-hash".
     for label in (REVISION_LABEL, GENERATION_LABEL):
         if label in selector.matchLabels or any(each.key == label for each in selector.matchExpressions):
             errors.forbidden("spec.selector", f"may not use the label {label}, which the controller sets")

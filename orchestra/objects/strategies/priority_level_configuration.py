@@ -2,6 +2,7 @@
 
 A PriorityLevelConfiguration is a share of an API server's concurrent requests (API Priority and Fairness).
 The base class in `strategy.py` documents each attribute and hook of a strategy.
+The functions `check_*` add an error if a value is wrong, and return whether it is valid.
 """
 
 import math

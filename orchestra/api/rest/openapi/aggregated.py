@@ -3,6 +3,8 @@
 The master merges the result into its own /openapi/v2. kubectl and helm reject that whole document if it has a
 single error, so only what is known to be well-formed is copied. Any other schema becomes one that accepts
 every value. `orchestra.api.rest.aggregation.documents` calls this module in a thread. It does no I/O.
+
+The type `Json` is a decoded JSON object.
 """
 
 from collections.abc import Iterator
@@ -14,8 +16,8 @@ from orchestra.objects.aggregation import parse_json_object
 
 _REFERENCE: Final = "#/definitions/"
 _DEPTH_MAX: Final = 32
-# The most nodes (schemas, properties, parameters and responses) of one definition or path. Each of those is
-# later encoded without a pause, so anything beyond this is cut off.
+# The most nodes (schemas, properties, parameters and responses) of one definition or path. The master later
+# encodes each definition or path without yielding to the event loop, so anything beyond this is cut off.
 _NODES_MAX: Final = 2000
 # The most items that are copied from a list.
 _ITEMS_MAX: Final = 1000

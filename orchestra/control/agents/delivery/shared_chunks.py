@@ -1,12 +1,13 @@
-"""Encodes changes of the objects that the leader sends to every agent, such as Services and EndpointSlices.
+"""Encodes changes of the objects that every node's agent gets, such as Services and EndpointSlices.
 
-`shared_table.SharedTable` periodically *seals* the changes so far into a *chunk*. A chunk is encoded once,
-and all agents are sent the same bytes. An *update* is one encoded entry of `Orders.orders` in
-`agent_v1.proto`.
+The master that runs the controllers keeps these objects in a *table*, `shared_table.SharedTable`. The table
+periodically *seals* the changes so far into a *chunk*. A chunk is encoded once, and all agents are sent the
+same bytes. `Orders` in `agent_v1.proto` is the message in which an agent receives a batch of changes. An
+*update* is one encoded entry of its list `orders`.
 
-An agent of 0.4.0 or older gets the plain updates. A newer agent gets `Pack` messages, compressed with zlib.
-In a Pack, objects have only the fields that agents read, and a changed EndpointSlice is a binary patch of its
-previous state.
+An agent of Orchestra 0.4.0 or older gets the plain updates. A newer agent gets `Pack` messages, compressed
+with zlib. In a Pack, objects have only the fields that agents read, and a changed EndpointSlice is a binary
+patch of its previous state. A Pack's `checksum` covers the EndpointSlices that result from its patches.
 """
 
 import zlib
@@ -37,8 +38,9 @@ class TablePosition(NamedTuple):
     revision: int
     # The XOR of the hashes of all objects. Two masters compute the same value for the same objects.
     digest: int
-    # The state includes every removal of a ready endpoint up to this version of `feeds.drains.Drains`, which
-    # delays the stop of a deleted pod until all agents have applied its removal.
+    # `feeds.drains.Drains` delays the stop of a deleted pod until all agents have removed it from their
+    # Services. It numbers the changes of EndpointSlices. The state includes every removal of a ready
+    # endpoint up to this number.
     drain_version: int
 
 
@@ -75,6 +77,7 @@ class Chunk:
     async def packed(self) -> list[bytes]:
         """Returns the Packs as entries of `Orders.orders`. Concurrent callers share the work of encoding."""
         for _ in self._steps:
+            # This lets other tasks run once the event loop's current iteration has used up its time.
             await yield_if_due()
         if not self._is_packed:
             raise RuntimeError("an earlier attempt to encode these orders has failed")

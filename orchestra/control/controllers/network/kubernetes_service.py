@@ -55,7 +55,9 @@ class KubernetesServiceReconciler:
     """Writes the Service and its Endpoints. `endpoints_mirroring` derives the EndpointSlice from them."""
 
     def __init__(self, context: ControllerContext, masters: ApiEndpoints) -> None:
+        # The random generator adds jitter to the delays of retries.
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        # It writes objects, and can wait until the informers' caches show those writes.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._masters = masters
         self.informers = (
@@ -72,7 +74,8 @@ class KubernetesServiceReconciler:
         return [KUBERNETES_SERVICE_KEY]
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        # The Service or its Endpoints, the default ServiceCIDR, or the namespace `default`.
+        # Only the Service, its Endpoints, the default ServiceCIDR and the namespace `default` matter.
+        # `latest` returns the new object, or the old one after a deletion.
         if key_of(latest(old, new)) in (
             KUBERNETES_SERVICE_KEY,
             ("", KUBERNETES),
@@ -90,6 +93,7 @@ class KubernetesServiceReconciler:
         existing_endpoints = endpoints.get(*key)
         if default_cidr is None or namespaces.get("", key[0]) is None or not masters:
             return _POLL_AGAIN
+        # The Service's cluster IP is the first usable address of the primary Service range.
         address = str(ranges_of(default_cidr).api_address)
         if service is None:
             _, target_port = min(masters)

@@ -1,4 +1,7 @@
-"""Formats resource amounts, counts and lists of names for `orchestra why` and the dashboard."""
+"""Formats resource amounts, counts and lists of names for explanations of why a pod is not scheduled.
+
+The command `orchestra why` and the web dashboard show these explanations.
+"""
 
 from collections.abc import Sequence
 from typing import Final

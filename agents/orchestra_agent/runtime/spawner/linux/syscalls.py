@@ -261,6 +261,7 @@ def restrict_mounts(opened: str, target: str, flag: int) -> None:
     5.12, which added mount_setattr(2), each mount is remounted.
     """
     if not _set_attributes(opened, flag, 0, _AT_RECURSIVE):
+        # `read` parses /proc/self/mountinfo.
         for mount_point in (each.point for each in mountinfo.read()):
             if mount_point == target or mount_point.startswith(target.rstrip("/") + "/"):
                 change_mount(mount_point, add=flag)
