@@ -1,11 +1,13 @@
 """Simulated node agents for benchmarks and tests of the control plane. One process can run many of them.
 
-Each agent has a real session (the gRPC stream to the leading master), but runs no containers. A pod is
-Running and ready as soon as the master has sent it and it has its ServiceAccount token. It gets the same
-status and Events as from a real agent, and an address of the node's pod CIDR. A deleted pod is gone at once.
+Each agent has a real session, which is the gRPC stream to the leader (the master that runs the controllers),
+but runs no containers. A pod is Running and ready as soon as the master has sent it and it has its
+ServiceAccount token. It gets the same status and Events as from a real agent, and an address of the node's
+pod CIDR. A deleted pod is gone at once.
 
-In `agent_v1.proto`, an `Order` is one changed object and `Orders` is a batch of them. An open cluster is a
-cluster that runs without TLS and authentication.
+In `agent_v1.proto`, an `Order` is one changed object and `Orders` is a batch of them. A session begins with
+a snapshot, in which the master sends the objects that the node needs. `synced` marks its last batch. The
+agent's own messages are queued in `session.outbox`. An open cluster runs without TLS and authentication.
 """
 
 import asyncio
@@ -48,7 +50,8 @@ _IDENTITY = identity.DESCRIPTOR.services_by_name["Identity"]
 # The start of the range that RFC 2544 sets aside for benchmarks.
 _FIRST_ADDRESS = IPv4Address("198.18.0.1")
 _CALL_TIMEOUT_SECONDS = 3.0
-# The conditions of a healthy node, except for the pod network's, which requires a pod CIDR.
+# The conditions of a healthy node, except for the pod network's, which requires a pod CIDR. The second line
+# has Orchestra's own: the node isolates its pods, and enforces resource limits and NetworkPolicies.
 _CONDITIONS = {
     **dict.fromkeys(("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable"), False),
     **dict.fromkeys(("PodsIsolated", "LimitsEnforced", POLICIES_ENFORCED), True),
@@ -84,6 +87,7 @@ class SimulatedAgent:
             master.split(","),
             self,
             dial=self._dial,
+            # This returns once the master no longer answers pings.
             wait_until_silent=lambda stub: channel_of(stub).wait_until_unresponsive(),
         )
         # The node's credentials, once it has joined a cluster that uses TLS.
@@ -100,6 +104,7 @@ class SimulatedAgent:
         # The stub of the Identity service on the session's connection.
         self._identity: Any = None
         self._handshakes = handshakes or contextlib.nullcontext()
+        # Identifies this run of the agent, so that the master can detect a second machine with the same name.
         self._instance = os.urandom(8).hex()
         # The pods that wait to start, each with the pending call for its token, or None.
         self._starting: asyncio.Queue[tuple[core.Pod, Any]] = asyncio.Queue()
@@ -126,9 +131,11 @@ class SimulatedAgent:
                 identity.JoinRequest(name=self.name, public_key=public_key_of(key))
             )
         except CallError as error:
+            # The master of an open cluster answers UNIMPLEMENTED.
             if error.code is not Code.UNIMPLEMENTED:
                 raise
         else:
+            # CLUSTER_TLS_NAME is a DNS name that every master's certificate has.
             self.tls = Tls(
                 certificate.authorities, certificate.certificate, key, server_name=CLUSTER_TLS_NAME
             )
@@ -146,6 +153,7 @@ class SimulatedAgent:
         self._listed = set()
         self._session_started_at = asyncio.get_running_loop().time()
         labels = {"orchestra.dev/runtime": "simulated", "kubernetes.io/hostname": self.name}
+        # This value says that each pod on the node gets its own address.
         labels[NETWORK_LABEL] = PODS
         info = core.NodeSystemInfo(operatingSystem="linux", architecture="amd64", kubeletVersion="simulated")
         register = wire.Register(
@@ -189,6 +197,7 @@ class SimulatedAgent:
                 case "pod":
                     self._update_pod(changed.pod, order.removed, has_token=bool(order.token))
                 # The master omits the pods from its snapshot, because it knows that the agent's are current.
+                # `manifests` has the serialized Pod of each pod on this node, by uid.
                 case "keeps_pods" if self._listed is not None:
                     self._listed.update(self.pods.manifests)
                 case "node_network" if changed.node_network.name == self.name:
@@ -217,6 +226,7 @@ class SimulatedAgent:
             report = self.pods.remove(uid) or wire.PodReport(
                 namespace=metadata.namespace, name=metadata.name, uid=uid, status=pod.status
             )
+            # This tells the master that the pod's processes have ended, so that it can remove the Pod object.
             report.finished = True
             self.session.outbox.report(report)
         elif uid not in self.pods.manifests:
@@ -284,6 +294,7 @@ class SimulatedAgent:
             )
 
     def _readings(self) -> Iterator[metrics.Reading]:
+        """Yields the CPU and memory usage of each running pod, labeled with the pod and its controller."""
         for uid in self.pods.running:
             pod = core.Pod.FromString(self.pods.manifests[uid])
             reading = named_reading(pod)

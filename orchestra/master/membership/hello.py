@@ -1,7 +1,8 @@
 """Answers Hello, the RPC with which another master asks for this master's cluster id and Raft members.
 
-A master calls it at its first start (`bootstrap.py`), when it may have been removed (`own_member.py`), and
-when it leads and a member does not respond (`health.py`).
+Each master (control-plane server) is a member of the store's Raft group. A master calls Hello at its first
+start (`bootstrap.py`), when it may have been removed (`own_member.py`), and when it is the Raft leader and a
+member does not respond (`health.py`).
 """
 
 from orchestra.base.errors import Unavailable
@@ -11,7 +12,7 @@ from orchestra.store.replication.member import Member
 
 
 class HelloResponder:
-    """Answers Hello, even before the store is open. The owner sets `member` once the store is open."""
+    """Answers Hello, even before the store is open. The master sets `member` once its store is open."""
 
     def __init__(self, *, is_new: bool) -> None:
         """Starts without a member. `is_new` says that this master has never run on its data directory."""
@@ -40,7 +41,8 @@ def _answer(member: Member) -> pb.HelloResponse:
     # The Raft state machine. `node` is its own id, and `commit` its commit index.
     core = member.core
     leads = core.leader == core.node
-    # The problem of this member's disk, such as being full, or None.
+    # The problem of this member's disk, or None. It has a code such as DiskFull (`reason`), and a sentence
+    # for users (`problem`).
     condition = member.disk_condition()
     return pb.HelloResponse(
         reason=condition.reason if condition else "",

@@ -12,7 +12,7 @@ from orchestra.objects.docs.columns import COLUMN_DOCS
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.strategies.strategy import strategy_of
 
-# Kubernetes' name of each column, by the command line's header.
+# Kubernetes' name of each column, by the command line's header. COLUMN_DOCS maps those names to descriptions.
 _NAME_BY_HEADER: Final = {name.upper(): name for name in COLUMN_DOCS}
 _REPLICAS: Final = dict.fromkeys(("Desired", "Current", "Ready"), "integer")
 # The types of the columns that are not plain text, by resource and column. Kubernetes declares some columns

@@ -1,7 +1,8 @@
-"""The Node conditions CanReboot and RebootRequired, for node reboots that the leading master coordinates.
+"""The Node conditions CanReboot and RebootRequired, for node reboots that the control plane coordinates.
 
-The node's agent writes the conditions, and the reboot controller and the command line read them. An agent
-that is not allowed to reboot its machine reports neither condition.
+The agent (the node daemon, like the kubelet) writes the conditions, and the reboot controller and the command
+line read them. An agent that is not allowed to reboot its machine reports neither condition. Each request to
+reboot has an id, so that its failure is not confused with that of an earlier request.
 """
 
 from typing import Final

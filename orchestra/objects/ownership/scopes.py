@@ -3,7 +3,11 @@
 A `VersionForm` is one API version of a kind. A `WriteScope` is one write: its field manager, form,
 subresource and time. A write cannot own the fields that its subresource ignores, such as the spec in a write
 to `status`; Kubernetes calls these the reset fields. The store builds a scope for each write, and passes it
-to `recording`.
+to `recording.py`, which updates the object's metadata.managedFields.
+
+`Entries` are those managedFields in parsed form, and a `FieldSet` is a set of field paths. `outside` returns
+the paths that are not at or below any of some given paths, and `inside` those that are. A `Layout` is a merge
+schema: it says which lists and maps are atomic, and by which keys the items of other lists are identified.
 """
 
 from collections.abc import Callable
@@ -108,7 +112,7 @@ _STORED_FIELDS: Final = {
 class WriteScope(NamedTuple):
     """The circumstances of one write: who makes it, in which API version, to which subresource, and when."""
 
-    # The field manager. It is "" for a write by Orchestra's own controllers or agents.
+    # The field manager. It is "" for a write by Orchestra's own controllers or node daemons.
     manager: str
     form: VersionForm
     # This is "" for a write to the object itself.
@@ -117,7 +121,8 @@ class WriteScope(NamedTuple):
     seconds: int
     # Returns the kind's form for an apiVersion, or None if that version is not served.
     form_of: Callable[[str], VersionForm | None]
-    # This is False for a write over gRPC to a subresource other than `scale`, which ignores the metadata.
+    # This is False if the write comes through Orchestra's gRPC API instead of the REST API, and goes to a
+    # subresource other than `scale`. Such a write ignores the metadata.
     writes_metadata: bool = True
 
     def without_ignored(self, fields: FieldSet) -> FieldSet:
@@ -137,7 +142,10 @@ class WriteScope(NamedTuple):
         return field_sets.outside(fields, _IGNORED.get((self.subresource, self.form.kind), default_ignored))
 
     def adapt_to_schema(self, entries: Entries) -> Entries:
-        """Adapts stored entries to the current schemas. A custom kind's schema may have changed meanwhile."""
+        """Adapts stored entries to the current schemas. A custom kind's schema may have changed meanwhile.
+
+        If a value has become atomic, a manager that owned a part of it now owns all of it.
+        """
         if not isinstance(self.form, CustomVersionForm):
             return entries
         adapted: Entries = {}
@@ -153,7 +161,8 @@ class WriteScope(NamedTuple):
     ) -> Callable[[str], FieldChanges | None]:
         """Returns a function that gives this write's changes in an API version, or None if it is not served.
 
-        `compare` computes the changes in one form. It is called at most once for each version.
+        The changes are two sets: the fields that are written, and those that are removed. `compare` computes
+        them in one form. It is called at most once for each version.
         """
         by_version: dict[str, FieldChanges | None] = {}
 

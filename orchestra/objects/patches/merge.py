@@ -43,8 +43,8 @@ def three_way_merge(original: Any, modified: Any, current: Any) -> dict[str, Any
     """Returns the merge patch that applies the configuration `modified` to the live object `current`.
 
     It deletes the fields that the last applied configuration, `original`, has and `modified` lacks. Custom
-    objects need it instead of a strategic merge patch: it has no `$` directives, and replaces lists as a
-    whole.
+    objects do not support strategic merge patches, so they need this plain one, which has no `$` directives
+    and replaces lists as a whole.
 
     Raises: BadRequest for a value that is too large or nested too deeply.
     """
@@ -60,6 +60,7 @@ def _difference(original: Any, modified: dict[str, Any], current: dict[str, Any]
         if isinstance(wanted, dict) and isinstance(current.get(key), dict):
             if inner := _difference(before.get(key), wanted, current[key]):
                 patch[key] = inner
+        # `same` compares as JSON does: unlike with `==`, true is not equal to 1.
         elif not same(wanted, current.get(key)):
             patch[key] = clone(wanted)
     return patch

@@ -1,4 +1,8 @@
-"""A `Disk` that never writes, for taking a backup from the data directory of a stopped master."""
+"""A `Disk` that never writes, for taking a backup from the data directory of a stopped master.
+
+A master is a control-plane server. `Disk` is the interface through which its store accesses files, and
+`SystemDisk` is the implementation that uses the real file systems.
+"""
 
 import errno
 import os
@@ -27,6 +31,7 @@ class OverlayDisk(SystemDisk):
             self._directories.add(path)
 
     def names(self, path: Path) -> list[str]:
+        """Returns the sorted names of a directory's entries."""
         names = set() if path in self._directories else set(super().names(path))
         for file, content in self._files.items():
             if file.parent != path:
@@ -71,7 +76,10 @@ class OverlayDisk(SystemDisk):
         """Does nothing: changes are in memory."""
 
     def lock(self, path: Path) -> Lock | None:
-        """Takes a shared lock, which conflicts with a running master's. A missing lock file needs none."""
+        """Takes a shared lock on a file, or returns None if a running master has locked it.
+
+        If the file does not exist, no master runs, and the returned lock does nothing.
+        """
         try:
             descriptor = os.open(path, os.O_RDONLY)
         except FileNotFoundError:

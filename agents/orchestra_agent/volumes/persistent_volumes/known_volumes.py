@@ -7,7 +7,12 @@ that was moved away or erased is kept for a while too, since it explains why the
 Each object is a file in DATA_DIR/held. In memory they are in `last_known` of the catalog, which is the
 agent's cache of the volumes that the master lists. The catalog's `erased` has the volumes that this node has
 erased, but that a restored store lists again. A volume's "version" is a counter in an annotation, which
-unlike the resourceVersion can be compared across a restore.
+unlike the resourceVersion can be compared across a restore. `catalog.is_outdated` is true if the master's
+object has a lower version than the saved one.
+
+A volume is "marked for erasure" after a user has deleted it or its claim, if its reclaim policy is Delete.
+Its
+"home" is its folder on the node, which has the data in a subfolder.
 """
 
 import asyncio
@@ -78,6 +83,7 @@ class KnownVolumes:
             except (OSError, DecodeError) as error:
                 log.warning("cannot read what this node knew of a volume", file=path, why=error)
                 continue
+            # `node_of` is the node in the volume's node affinity, or "" if Orchestra has not provisioned it.
             if volume.metadata.name == path.stem and volumes.node_of(volume):
                 self._catalog.last_known[path.stem] = volume
 
@@ -130,6 +136,7 @@ class KnownVolumes:
                 self._forget_oldest()
 
     def _report_known_version(self, name: str) -> None:
+        """Sends the saved object to the master, in the report's field `held`."""
         known = self._catalog.last_known[name]
         self._report(
             wire.VolumeReport(name=name, uid=known.metadata.uid, held=known, has_data=self._has_data(known))

@@ -1,11 +1,13 @@
 """The ReplicaSet and ReplicationController controllers, which share one reconciler.
 
 A reconcile reads the pods of the *owner* (the ReplicaSet or ReplicationController), lets
-`plans/replica_sets.py` decide which pods to create and delete, performs that, and writes the status.
+`plans/replica_sets.py` decide which pods to create and delete, performs that, and writes the status. As in
+Kubernetes, a pod is *active* unless it has finished or is being deleted, and an *orphan* has no controller.
+Long loops over pods yield to the event loop after every `PODS_PER_STEP` pods.
 
 If pods keep ending soon after their creation, `PodBackoff` delays their replacements. Those are called
-*held*. While very many pods change in the cluster, `StatusThrottle` postpones status writes that only report
-progress.
+*held*. While very many pods change in the cluster (a *burst*), `StatusThrottle` postpones status writes that
+only report progress.
 """
 
 from collections import Counter
@@ -72,9 +74,11 @@ class ReplicasReconciler:
         self._pods = self._dependents.cache
         recorder = context.recorder(_COMPONENTS[kind])
         self._backoff = PodBackoff(context, self._dependents, replica_sets.wanted_replicas, recorder)
+        # Performs a plan's actions on pods, and returns what it has actually done as `PodChanges`.
         self._control = PodControl(context, self._dependents, self._writes, self._backoff, recorder)
         self._pod_counter = PodCounter(self._pods)
         self._throttle = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
+        # The informers that this reconciler reads.
         self.informers = (self._owners, self._pods, context.informers.of(NODE))
 
     def all_keys(self) -> list[Key]:
@@ -91,6 +95,7 @@ class ReplicasReconciler:
         state = self._backoff.state_of(owner)
         observed = await self._observe(owner, state.held)
         now_ns = self._clock.wall_ns()
+        # `plan_in_steps` is a generator. `run_time_sliced` runs it, and lets other tasks run between steps.
         plan = await run_time_sliced(replica_sets.plan_in_steps(observed, now_ns))
         # Planning yields to the event loop. If another pod has ended early meanwhile, keep the newer count
         # for the next reconcile.
@@ -103,6 +108,7 @@ class ReplicasReconciler:
             failure = ReplicaFailure(reason, str(changes.error))
         elif state.round and not plan.complete:
             # The owner has had to wait at least once (`round` counts the waits), and still lacks ready pods.
+            # `state.cause` says why the most recent pod has ended.
             failure = ReplicaFailure(backoff.REASON, backoff.message_of(state.cause))
         await self._write_status(owner, plan, changes, failure, now_ns)
         if changes.error is not None:
@@ -112,6 +118,7 @@ class ReplicasReconciler:
             return ReconcileResult(requeue_after_ns=0)
         # An owner of many pods is not reconciled again within this time, so that changes are batched.
         cooldown_ns = cooldown_ns_for(max(plan.counts.replicas, len(observed.pods)))
+        # Reconcile again when the next ready pod becomes available, or when the back-off ends or is reset.
         availability_requeue = requeue_at(plan.requeue_at_ns, self._clock.wall_ns(), cooldown_ns=cooldown_ns)
         return earliest_requeue(
             availability_requeue, requeue_at(self._backoff.next_change_ns(owner), self._clock.monotonic_ns())
@@ -138,6 +145,7 @@ class ReplicasReconciler:
     async def _pods_of(self, owner: ReplicaSetLike) -> list[core.Pod]:
         """Returns the pods that an owner controls. While decoding many, it yields to the event loop."""
         uid = owner.metadata.uid
+        # BY_CONTROLLER is the informer's index by the uid in an object's controlling ownerReference.
         if self._pods.count_by_index(BY_CONTROLLER, uid) <= replica_sets.PODS_PER_STEP:
             return self._pods.by_index(BY_CONTROLLER, uid)
         return [pod async for pod in self._pods.iterate_by_index(BY_CONTROLLER, uid)]
@@ -177,6 +185,7 @@ class ReplicasReconciler:
         status = replica_sets.status(owner, active, terminating, failure, self._clock.wall_ns())
         key = key_of(owner)
         is_changed = status != owner.status
+        # `plan.complete` means that all desired pods exist and are ready, which is never reported late.
         if (
             is_changed
             and not plan.complete

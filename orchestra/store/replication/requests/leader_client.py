@@ -1,8 +1,8 @@
 """Sends the requests that only the Raft leader can answer: about leases, membership and leadership transfer.
 
-`Member` and `ReplicatedLog` call it on every member, and `leader/service.py` answers. A request is a
-`pb.Ask`, whose oneof "question" holds the operation. In the `pb.Answer`, `refusal` is empty on success, and
-otherwise the class name of the error.
+`Member` and `ReplicatedLog` call it on every member (replica of the store), and `leader/service.py` answers.
+A lease is the store's TTL for keys, as in etcd. A request is a `pb.Ask`, whose oneof "question" holds the
+operation. In the `pb.Answer`, `refusal` is empty on success, and otherwise the class name of the error.
 """
 
 import asyncio
@@ -63,6 +63,7 @@ class LeaderClient:
             try:
                 return await self._renew(lease)
             except (NotLeader, NotProposed):
+                # The renewal has not taken effect, so it is safe to send it as an ordinary request.
                 pass
         return (await self.ask(pb.Ask(keep_alive=lease))).number
 
@@ -160,5 +161,7 @@ def _raise_refusal(request: pb.Ask, answer: pb.Answer, attempts: int) -> pb.Answ
         # Both kinds of request, a renewal and a query for the remaining time, hold the lease's id.
         raise LeaseNotFound(request.keep_alive or request.remaining)
     if refusal == NoSpace.__name__:
+        # The store's disk is full.
         raise NoSpace(answer.message)
+    # REFUSALS has the errors of membership changes, by class name.
     raise REFUSALS.get(refusal, StoreUnavailable)(answer.message)

@@ -20,7 +20,7 @@ ADMIN_NAMESPACE: Final = "kube-system"
 def matching_wildcards(name: str) -> Iterator[tuple[str, bool]]:
     """Yields each wildcard that matches a name, the most specific first.
 
-    Each comes with the host's `one_label`: whether its star matches exactly one label, as in an Ingress.
+    Each comes with the host's `one_label`: whether its star matches exactly one DNS label, as in an Ingress.
     """
     labels = name.split(".")
     for cut in range(1, len(labels)):
@@ -69,6 +69,7 @@ def isolate_hosts(hosts: Mapping[HostKey, routes.Host]) -> Mapping[HostKey, rout
     }
     if not wildcards:
         return hosts
+    # The host without a name matches every request. Its rule for all paths leads to the default backend.
     default_rules = {
         host.front: next(filter(_matches_everything, host.rules), None)
         for host in hosts.values()
@@ -79,14 +80,14 @@ def isolate_hosts(hosts: Mapping[HostKey, routes.Host]) -> Mapping[HostKey, rout
         if host.name.startswith("*.") or host.ends_search:
             continue
         # The namespaces of each wildcard that matches this host. A HostKey is (front, name, `one_label`).
-        above = [wildcards.get((host.front, *each), set()) for each in matching_wildcards(host.name)]
-        if not any(above) or any(map(_matches_everything, host.rules)):
+        covering = [wildcards.get((host.front, *each), set()) for each in matching_wildcards(host.name)]
+        if not any(covering) or any(map(_matches_everything, host.rules)):
             continue
         trusted = trusted_namespaces(host)
-        if trusted is not None and not all(namespaces <= trusted for namespaces in above):
-            closed = result[key] = routes.Host()
-            closed.CopyFrom(host)
-            closed.ends_search = True
+        if trusted is not None and not all(namespaces <= trusted for namespaces in covering):
+            isolated = result[key] = routes.Host()
+            isolated.CopyFrom(host)
+            isolated.ends_search = True
             if (default_rule := default_rules.get(host.front)) is not None:
-                closed.rules.append(default_rule)
+                isolated.rules.append(default_rule)
     return result
