@@ -5,8 +5,10 @@ another version upgrades it in place when it connects. If that fails, the agent 
 so this module supplies defaults for the keys that older replies lack. `spawner.protocol` documents each key,
 and `contract.Runtime` each method. Requests and keys keep the names that released spawners know. Among them,
 "given" is the list of file descriptors that came with a reply, "groups" are cgroups in the reply to "list",
-and
-"renew" is the upgrade.
+and "renew" is the upgrade. `SpawnerClient.call` awaits a request's reply, and `post` expects none.
+
+The node's "lease" is the time until which the control plane promises not to start the node's pods elsewhere.
+Pods that must never run twice are "leased": the spawner kills them when the lease expires.
 
 The code here is the same with and without Linux namespaces: the spawner omits what the machine does not
 allow.
@@ -80,6 +82,7 @@ class LocalRuntime:
         self._client = client
         # `recover` sets the next six attributes from the spawner's reply.
         self._isolation = "host"
+        # Whether a container's image may have several layers, which takes overlayfs.
         self.stacks_layers = False
         self.unsupported = UnsupportedFeatures()
         self._cgroups = ControlGroups()
@@ -205,11 +208,13 @@ class LocalRuntime:
             limits=_limit_values(spec.limits),
             leased=spec.leased,
             files=dict(spec.files),
+            # Whether the pod uses the node's UTS, PID and IPC namespaces.
             host_names=spec.host_names,
             host_pids=spec.host_pids,
             host_ipc=spec.host_ipc,
             sysctls=dict(spec.sysctls),
             own_network=spec.own_network,
+            # With `hostUsers: false`, the file that records the pod's range of user ids. Otherwise "".
             user_ids=spec.user_ids,
         )
 
@@ -242,6 +247,7 @@ class LocalRuntime:
                 log=spec.log_path,
                 log_bytes_max=spec.log_bytes_max,
                 log_files_max=spec.log_files_max,
+                # An empty directory for the container's writable layer.
                 scratch=spec.scratch,
                 limits=_limit_values(spec.limits),
                 oom_score=spec.oom_score,
@@ -249,9 +255,12 @@ class LocalRuntime:
                 tty=spec.tty,
                 mounts=[self._mount_row(mount) for mount in spec.mounts],
                 agent=self._agent_proc,
+                # A running container whose PID namespace this one joins, or "".
                 beside=spec.target,
+                # Whether the root file system is made of an image or of the node's files.
                 base=spec.root.base,
                 layers=spec.root.layers,
+                # If only some of the node's paths are visible, these are the paths.
                 shown=spec.root.shown,
                 image_volumes=spec.root.image_volumes,
                 security=_security_settings(spec.security) if spec.security is not None else None,
@@ -264,7 +273,12 @@ class LocalRuntime:
         return RunningContainer(reply["pid"], reply["started_ns"], user=tuple(reply["user"]))
 
     def _mount_row(self, mount: VolumeMount) -> protocol.MountRow:
-        """Encodes a mount for a request. A spawner that could not be upgraded knows only the first fields."""
+        """Encodes a mount for a request. A spawner that could not be upgraded knows only the first fields.
+
+        `volume` is the volume's directory, and `source` is that or a subPath of it. `follows_host` is the
+        propagation HostToContainer, `kind` is the type of volume, and `is_recursive` extends `read_only` to
+        the mounts below `source`.
+        """
         row = (mount.source, mount.target, mount.read_only, mount.volume, mount.follows_host)
         if self._can_propagate_mounts:
             return (*row, mount.kind, mount.is_bidirectional, mount.is_recursive, mount.options)
@@ -328,6 +342,7 @@ class LocalRuntime:
         return reply["handle"]
 
     async def hang_up(self, command: str) -> None:
+        """Sends SIGHUP, and later SIGKILL, to a command from `exec` whose client has left."""
         await self._client.call("hang_up", command=command)
 
     async def attach(self, container: str) -> int:
@@ -340,12 +355,18 @@ class LocalRuntime:
     # -- state and sockets that outlive the agent ------------------------------------------------
 
     def save_checkpoint(self, pod: str, checkpoint: str, recorded_exits: Sequence[str] = ()) -> None:
+        """Stores the agent's serialized state of a pod in the spawner, for a restarted agent to `recover`.
+
+        `recorded_exits` names the containers whose exits that state includes, which `recover` then omits.
+        """
         self._client.post("remember", pod=pod, blob=checkpoint, settled=list(recorded_exits))
 
     async def delete_checkpoint(self, pod: str) -> None:
         await self._client.call("forget", pod=pod)
 
     async def recover(self) -> RecoveredState:
+        """Returns the state that an earlier agent has left, and detects what the node supports."""
+        # `try_users` makes the spawner test whether pods can have user namespaces.
         reply = await self._client.call("list", agent=self._agent_proc, try_users=True)
         reply = {**_LIST_DEFAULTS, **reply}
         self._can_propagate_mounts = reply["propagates"]
@@ -372,6 +393,7 @@ class LocalRuntime:
         self._root_fds = reply["given"]
         running: dict[str, RunningContainer] = {}
         exits: list[Exit] = []
+        # `completed_state` fills in the keys that an older spawner omits.
         for state in map(completed_state, reply["containers"]):
             if state["ended"]:
                 exits.append(exit_of(state))
@@ -383,6 +405,7 @@ class LocalRuntime:
         return RecoveredState(reply["records"], pods, running, tuple(exits), reply["lease_ns"])
 
     async def pids(self, pods: set[str]) -> list[int]:
+        """Returns the pids of these pods' running containers, whose names start with the pod's uid."""
         reply = await self._client.call("list", agent="", try_users=False)
         close_all(reply["given"])
         running = (state for state in reply["containers"] if not state["ended"])
@@ -394,7 +417,12 @@ class LocalRuntime:
     async def set_death_notice(
         self, host: str, port: int, call: bytes, hold_s: float, tls: Sequence[str] = ()
     ) -> bool:
-        """Gives the spawner a `call` to send to a master if the agent dies. See `contract.Runtime`."""
+        """Gives the spawner a gRPC `call` to send to a master if the agent dies while containers run.
+
+        The master then waits for a new agent instead of replacing the pods. The spawner holds the call open
+        for `hold_s`, so that the master notices if the whole machine dies. Returns False if the spawner is
+        too old for that.
+        """
         reply = await self._client.call(
             "bequeath", host=host, port=port, words=call.decode("latin-1"), stays_s=hold_s, tls=list(tls)
         )
@@ -410,7 +438,7 @@ class LocalRuntime:
         except RuntimeFailure as error:
             if error.errno:
                 raise OSError(error.errno, os.strerror(error.errno)) from None
-            # A spawner that could not be upgraded does not know this request.
+            # A spawner that could not be upgraded does not know this request. Listen in this process instead.
             return await OwnSockets().listen(host, port)
         return socket.socket(fileno=reply["given"][0])
 
@@ -442,20 +470,28 @@ def _security_settings(security: Security) -> protocol.SecuritySettings:
         "user": security.user,
         "group": security.group,
         "groups": security.groups,
+        # Whether to add the groups that list the user in the container's /etc/group.
         "named_groups": security.named_groups,
         "capabilities": security.capabilities,
         "privileged": security.privileged,
         "new_privileges": security.new_privileges,
         "read_only": security.read_only,
+        # procMount: Unmasked.
         "unmasked": security.unmasked,
         "seccomp": security.seccomp,
         "devices": security.devices,
         "image_user": security.image_user,
+        # Whether the node's files are hidden from the container, because Pod Security is enforced.
         "confined": security.confined,
+        # Whether the process inherits the agent's supplementary groups.
         "keeps_groups": security.keeps_groups,
+        # Whether the container runs an image, rather than a program of the node.
         "of_image": security.of_image,
         "apparmor": security.apparmor,
+        # Whether a volume is mounted over the image's /etc/passwd or /etc/group.
         "hides_accounts": security.hides_accounts,
+        # Whether the capabilities are ambient.
         "is_ambient": security.is_ambient,
+        # Whether the scheduling policy is SCHED_BATCH.
         "is_batch": security.is_batch,
     }

@@ -47,6 +47,7 @@ def ask_forwarder(path: str, port: int, seconds: float = _WAIT_SECONDS) -> str |
 
     Raises: PortTaken.
     """
+    # This line identifies the profile. Only that profile's forwarder echoes it, followed by its answer.
     hello = greeting(path)
     with socket.socket() as connection:
         # Windows retries a connection to a closed port for seconds.
@@ -91,7 +92,8 @@ def _start_forwarder(path: str) -> None:
 def _register_client(path: str) -> None:
     """Keeps the forwarder running for as long as the calling client does.
 
-    Some clients, such as kr8s and lightkube, run the plugin only once, however long they live.
+    It creates a file named by the client's pid, in a folder that the forwarder reads. Some clients, such as
+    kr8s and lightkube, run the plugin only once, however long they live.
     """
     if not IS_WINDOWS:
         os.makedirs(clients_folder(path), 0o700, exist_ok=True)
@@ -116,6 +118,7 @@ def credential(path: str) -> dict[str, Any]:
         "token": profile.token,
         "clientCertificateData": profile.certificate,
         "clientKeyData": profile.key,
+        # At the expiry the client runs the plugin again, which restarts a forwarder that has died.
         "expirationTimestamp": time.strftime(
             "%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + RENEWAL_SECONDS)
         ),

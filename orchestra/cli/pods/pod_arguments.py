@@ -1,7 +1,8 @@
 """Finds the pod and the container that `POD` or `TYPE/NAME` names, for logs, exec, attach, cp and others.
 
 A workload "sleeps" if Orchestra has scaled it to zero because it was idle. A connection to its Service wakes
-it. `Reported` is an error that carries formatted lines for the user.
+it. A `Session` is one run of a command, with its options, its API client and its output. `Reported` is an
+error that carries formatted lines for the user.
 """
 
 from contextlib import suppress
@@ -36,6 +37,7 @@ DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
 
 async def selected_pods(client: "Client", obj: ApiObject) -> list[core.Pod]:
     """Lists the pods that a workload or a Service selects, ready ones first."""
+    # A kind's strategy has the rules that are specific to that kind.
     if strategy_of(kind_of(obj)).pod_selector(obj) is None:
         raise OrchestraError(f"{object_name(obj)} has no pods: name a pod, a workload or a service")
     return await pods_of(client, obj)
@@ -46,6 +48,7 @@ async def object_named(session: Session, argument: str, namespace: str = "") -> 
 
     Raises: UsageError, ApiError; Reported if there is no such pod but a workload of that name.
     """
+    # Parse the argument into (kind, name) pairs. Custom kinds are refused.
     kind, name = (
         await select_built_in(session, [argument if "/" in argument else f"pod/{argument}"])
     ).targets[0]
@@ -91,7 +94,8 @@ async def no_pods_error(client: "Client", obj: ApiObject, argument: str) -> Orch
         from orchestra.client.proxy_target import service_slices
 
         with suppress(Forbidden):
-            # The nodes hold the connections to a Service while its workload sleeps.
+            # The nodes hold the connections to a Service while its workload sleeps. The Service's
+            # EndpointSlices show whether they do.
             if are_connections_held(await service_slices(client, obj.metadata.namespace, obj.metadata.name)):
                 return OrchestraError(f"{message}: they sleep, and wake at a connection")
     return OrchestraError(message)

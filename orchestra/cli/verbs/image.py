@@ -3,6 +3,9 @@
 Images are kept in two places: on each node, and in the registry that the masters (control plane servers) run
 for the images that users push. The subcommands work on nodes, through a master that relays each request. With
 --masters, `ls` and `rm` work on the registry instead. `save` and `load` are in `image_archives.py`.
+
+A `Session` is one run of a command, with its options, its API client and its output. `Reported` is an error
+that carries formatted lines for the user.
 """
 
 import json
@@ -114,6 +117,7 @@ async def _list_images(session: Session) -> int:
     rows = []
     items = []
     for node, image in sorted(found, key=lambda each: (each[0], each[1].id)):
+        # An image's id is REPOSITORY@DIGEST.
         repository, _, digest = image.id.partition("@")
         used = "in use" if image.in_use else f"{human_duration(image.unused_seconds)} ago"
         for name in image.names or [f"{repository}:<none>"]:
@@ -151,6 +155,7 @@ async def _pull_on_node(session: Session, name: str, docker_configs: Sequence[by
         if line != shown and time.monotonic() - shown_at >= _PROGRESS_INTERVAL_SECONDS:
             shown_at = time.monotonic()
             shown = line
+            # Print it on standard error, unless --quiet is given.
             session.hint(line)
 
     image = await session.client.pull_image(
@@ -173,6 +178,8 @@ async def _remove_images(session: Session) -> int:
 
 async def _remove_from_nodes(session: Session, reference: Reference) -> list[str]:
     """Removes an image from those of the selected nodes that have it. Returns the error lines."""
+    # A node lists the image under its short name if it came from the masters' registry, and otherwise under
+    # its fully qualified name.
     names = set(reference.names_on_nodes())
     removed = []
 

@@ -1,4 +1,4 @@
-"""The log of a master or an agent on a machine without systemd's journal.
+"""The log of a master or an agent (the node daemon) on a machine without systemd's journal.
 
 Orchestra's own supervisor process (`supervisor.py`) appends its child's output to the log, and `orchestra
 service logs` reads it. The log is rotated by size, and one older file is kept.
@@ -17,7 +17,10 @@ _ROTATE_BYTES = 8 << 20
 
 
 class ServiceLog:
-    """Appends to the log. It opens the file for each write, so that a user may move or delete the file."""
+    """Appends to the log. It opens the file for each write, so that a user may move or delete the file.
+
+    `layout` has the paths of the service's files: `log` is the current log, and `old_log` the rotated one.
+    """
 
     def __init__(self, layout: ServiceLayout, file_bytes: int = _ROTATE_BYTES) -> None:
         self._layout = layout

@@ -35,14 +35,17 @@ async def read_framed(reader: asyncio.StreamReader) -> bytes:
 class TcpServer:
     """Accepts connections and answers their queries, with a limit on the connections of each client.
 
-    `respond` is called with a query and the client's address, and returns the reply or a task for it.
+    `respond` is called with a query and the client's address, and returns the reply or a task for it. An
+    empty reply is not sent.
     """
 
     def __init__(
         self, respond: Callable[[bytes, str], bytes | asyncio.Task[bytes]], settings: DnsServerSettings
     ) -> None:
         self._respond = respond
+        # How long a client may take to send its next complete query, and to read its replies.
         self._idle_s = settings.idle_s
+        # It has one slot for each allowed connection. A single client can hold at most half of them.
         self._quota = Quota(settings.connections_max)
         # The task of each connection, with the client's address. Each holds one slot of `_quota`.
         self._connections: dict[asyncio.Task[None], tuple[str, asyncio.StreamWriter]] = {}

@@ -1,7 +1,11 @@
 """Sends each agent the ConfigMaps and Secrets that its pods refer to. No other node gets them.
 
-`dispatcher.ObjectFeed` owns this feed, and reports the changes of pods to it. A *config* is either kind of
-object. ClusterTrustBundles that a pod mounts are sent as synthetic ConfigMaps (see `trust_bundles.py`).
+An agent is the node daemon, like the kubelet. Its *session* is its open stream to this process, and the
+session's *outbox* queues the updates for it. A *feed* watches objects and queues their changes there.
+`dispatcher.ObjectFeed`, which sends the pods, owns this feed and reports the changes of pods to it.
+
+A *config* is a ConfigMap or a Secret. ClusterTrustBundles that a pod mounts are sent as synthetic ConfigMaps,
+which are not in the store (see `trust_bundles.py`).
 """
 
 from collections import Counter
@@ -103,6 +107,8 @@ class ConfigFeed:
         return self._informer_by_kind[kind].get(namespace, name)
 
     def _stored_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        """Sends a changed ConfigMap or Secret, or its deletion, to the nodes whose pods refer to it."""
+        # It is `new`, or `old` after a deletion.
         obj = latest(old, new)
         users = self._reference_counts.get(
             (kind_of(obj).singular, obj.metadata.namespace, obj.metadata.name), ()
