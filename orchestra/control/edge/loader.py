@@ -1,8 +1,10 @@
-"""Imports and starts the leader's HTTP routing (the "edge") only when the cluster needs it.
+"""Imports and starts the controllers of HTTP routing (the "edge") only when the cluster needs them.
 
 The edge has three parts: the controllers of Ingresses, of the Gateway API, and of TLS certificates. Each part
 is imported when the cluster first has an object for it, so a master without routes does not pay for them.
-`master/control_plane.py` runs the `EdgeLoader`.
+They share one `Edge`, which holds the table of all routes and sends its changes to the nodes' agents.
+
+`master/control_plane.py` runs the `EdgeLoader` on the leader, the master that runs the controllers.
 """
 
 import asyncio
@@ -52,7 +54,9 @@ class EdgeLoader:
             resource for resources in PARTS.values() for resource in resources
         )
         self._changed = asyncio.Event()
+        # The informer of each watched kind. The mapping also gets the kinds that are defined later.
         self._caches = context.informers.subscribe_all(self._is_watched, self._object_changed)
+        # The callback runs whenever a custom kind is added, replaced or removed.
         context.informers.follow_kinds(lambda kind: self._changed.set())
         # None while the cluster has had no routes.
         self.edge: Edge | None = None
@@ -69,11 +73,13 @@ class EdgeLoader:
         """Starts the parts that have objects now, and the others when they get some. Runs until cancelled."""
         objects = self._context.objects
         await self._catch_up()
+        # The supervisor restarts a task that crashes, after a delay that is randomized with `rng`.
         async with Supervisor("edge", rng=objects.rng) as tasks:
             unstarted = dict(PARTS)
             for caught_up in await self._start_needed_parts(unstarted, tasks):
                 await caught_up.wait()
             if self.edge is not None:
+                # This waits until all changes of the route table are queued for the agents.
                 await self.edge.wait_flushed()
             if not self._feed.completed.is_set():
                 self._feed.complete()
@@ -113,7 +119,7 @@ class EdgeLoader:
                 self._context, self._feed
             )
         if needed and len(unstarted) == len(PARTS) and self.edge is not None:
-            # These are the first parts to start.
+            # These are the first parts to start, so the task that sends the table's changes starts too.
             tasks.start("feed", self.edge.run)
         events = []
         for name in needed:

@@ -5,6 +5,9 @@ The object store (`orchestra.store.objects`) calls these functions. A create run
 `validate_update` or `validate_status_update`. The rules that are specific to a kind are in its strategy, its
 module in `orchestra.objects.strategies`. No function here changes the object that it is given.
 
+The names for deletions come from `deletion.py`, and are only re-exported. `plan_delete` returns a
+`DeletePlan`, which says what a delete request does to an object now.
+
 A protobuf field can be unset or hold its zero value, and to Kubernetes both often mean the same. `same`
 compares messages while ignoring that difference. `keep_form` removes the difference, by giving the new object
 the stored object's representation, so that `==` finds only real changes.
@@ -145,6 +148,7 @@ def prepare_update(new: ObjectT, old: ObjectT, *, subresource: str, now_ns: int)
         updated = _status_replaced(kind, new, old)
     else:
         updated = _part_replaced(kind, new, old, subresource)
+    # This fills in timestamps that the writer has left out, such as those of conditions.
     strategy_of(kind).set_subresource_timestamps(updated, old, now_ns)
     return updated
 
@@ -191,6 +195,7 @@ def _part_replaced(kind: Kind, new: Any, old: Any, subresource: str) -> Any:
     """Returns a copy of `old` with the fields of `new` that the subresource writes."""
     updated = copy_of(old)
     part = strategy_of(kind).subresources[subresource]
+    # This copies the subresource's fields from `new` into `updated`.
     part.copy(updated, new)
     keep_form(updated, old)
     if part.changes_generation and updated.spec != old.spec:
@@ -234,6 +239,7 @@ def _content_replaced(kind: Kind, new: Any, old: Any, now_ns: int) -> Any:
 
 
 def _has_generation(kind: Kind) -> bool:
+    """Whether the kind uses metadata.generation. Unless its strategy says so, that depends on the spec."""
     declared = strategy_of(kind).has_generation
     return has_spec(kind) if declared is None else declared
 

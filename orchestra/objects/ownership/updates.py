@@ -2,7 +2,11 @@
 
 The write's field manager becomes the owner of the fields that it changes, and their previous owners lose
 them. `recording` calls this module. *Entries* are the parsed metadata.managedFields. A `WriteScope` describes
-the write, and a `VersionForm` is one API version of the object's kind. Its "layout" is its merge schema.
+the write: its manager, its subresource, its API version (`form`) and its Unix time (`seconds`). A
+`VersionForm` is one API version of the object's kind, and its "layout" says how its fields are merged.
+
+A `Schema` describes how a protobuf message maps to JSON, and `direct` has its `Field`s by number. A field is
+`always_written` if Kubernetes' JSON has it even when it is unset.
 """
 
 from typing import Any
@@ -35,23 +39,27 @@ def entries_after_update(
             layout_in(form), *_differing_json(schema_of(form.message), before, form.from_stored(new))
         )
 
+    # A function from an API version to the write's changes in it, or to None if it is no longer served.
     changes_in = scope.in_each_version(compare)
+    # All owners lose the fields that the write changes or removes.
     new_entries, _ = release_changed_fields(entries, changes_in)
     version = scope.form.api_version
     own_changes = changes_in(version)
-    # `ownable` drops the metadata fields that no manager can own.
+    # `written` has the added and changed fields. `ownable` drops the metadata fields that no manager can own.
     written = own_changes and ownable(own_changes.written)
     if written:
         owner = Owner(scope.manager, UPDATE, version, scope.subresource)
         before = entries.get(owner, ManagedEntry(version, {}))
         fields = field_sets.union(new_entries[owner].fields, written) if owner in new_entries else written
         new_entries[owner] = before.with_fields(fields)._replace(seconds=scope.seconds)
+    # This merges the oldest Update entries if there are too many.
     return cap_update_entries(new_entries)
 
 
 def _differing_json(schema: Schema, old: Any, new: Any) -> tuple[dict[str, Any], dict[str, Any]]:
     """Converts two messages to JSON, but only the parts that differ, since conversion is the main cost."""
     if schema.is_custom:
+        # A custom resource keeps everything except its type and metadata as JSON bytes in `content`.
         metadata = _differing_json(schema_of(type(new.metadata)), old.metadata, new.metadata)
         contents = ({}, {}) if old.content == new.content else (content_of(old), content_of(new))
         return {**contents[0], "metadata": metadata[0]}, {**contents[1], "metadata": metadata[1]}

@@ -140,11 +140,13 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
             str(obj.status.updatedReplicas),
             str(obj.status.availableReplicas),
             age(obj.metadata, now_ns),
+            # The cells of the columns CONTAINERS and IMAGES.
             *container_cells(obj.spec.template.spec.containers),
             selector_text(obj.spec.selector),
         ]
 
     def related_queries(self, obj: apps.Deployment) -> RelatedQuery:
+        """Returns the list request for the ReplicaSets that `describe` gets as `related`."""
         return RelatedQuery(REPLICA_SET, obj.metadata.namespace, labels=self.pod_selector(obj))
 
     def describe(self, out: Description, obj: apps.Deployment, related: Sequence[apps.ReplicaSet]) -> None:
@@ -191,6 +193,7 @@ def _validate_rollout(errors: FieldErrors, strategy: apps.DeploymentStrategy) ->
             )
         return
     rolling = strategy.rollingUpdate
+    # Each result is the number or the percentage, or None if the value is invalid.
     unavailable = validate_int_or_percent(
         errors, rolling.maxUnavailable, f"{path}.rollingUpdate.maxUnavailable"
     )

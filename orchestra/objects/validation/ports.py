@@ -1,4 +1,8 @@
-"""Validates port numbers and references to ports, for pods, Services, endpoints and network policies."""
+"""Validates port numbers and references to ports, for pods, Services, endpoints and network policies.
+
+A function of `names` returns what is wrong with a value, or None. `errors.check` calls such a function, and
+records its message.
+"""
 
 from orchestra.objects import intstr, names
 from orchestra.objects.validation.violations import FieldErrors

@@ -12,7 +12,7 @@ from pathlib import Path
 
 
 def main() -> None:
-    """Runs until the agent closes standard input, or dies."""
+    """Runs the agent's requests, such as image pulls, until the agent closes standard input or dies."""
     root = Path(sys.argv[1])
     # Garbage collection during the imports would only slow down the start.
     gc.disable()

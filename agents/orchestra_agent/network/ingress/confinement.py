@@ -18,9 +18,11 @@ def detect_environment(
 
     folder: the proxy's folder in the agent's data directory.
     is_isolated: whether the node runs containers in Linux namespaces.
-    has_relay: whether a second HAProxy forwards connections to the proxy (see `relay.py`).
+    has_relay: whether a second HAProxy forwards connections from the machine's ports to the proxy, through
+        Unix sockets. That is needed if the pod network is a separate namespace of an agent that is not root.
     """
     program_folders = _folders_of(program)
+    # This is the real root of the machine, and not only root in a user namespace.
     is_root = not user_ids.host_uid()
     # The folders that the proxy's user must be able to enter: without a mount namespace, also their parents.
     required_folders = (
@@ -40,6 +42,7 @@ def detect_environment(
 
 def _folders_of(program: HAProxyProgram) -> list[Path]:
     """Returns the folders outside the system's own that the pod needs in order to run this HAProxy."""
+    # `folder` contains the program and its libraries. It is "" if the system's folders are enough.
     if not program.folder:
         return []
     top = Path(program.folder)

@@ -1,7 +1,8 @@
 """Serves a stream that keeps the pods of a scale-to-zero Service running while the stream is open.
 
-`api/requests/pod_streams.py` calls this on the leader, for a `UseRequest` of `streams_v1.proto`. A client or
-a master sends that request to make sure that the Service has pods for as long as it needs them.
+`api/requests/pod_streams.py` calls this on the leader (the master that runs the controllers), for a
+`UseRequest` of `streams_v1.proto`. A client or a master sends that request to make sure that the Service has
+pods for as long as it needs them. `ServiceUse` tells the scale-to-zero controller which Services are in use.
 """
 
 import asyncio
@@ -28,13 +29,16 @@ async def use_service(
     changed = asyncio.Event()
 
     def slice_changed(old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None) -> None:
+        # `latest` is the new slice, or the old one after a deletion. `service_of` returns a tuple with the
+        # namespace/name of its Service, which is its key in the index BY_SERVICE.
         if service in service_of(latest(old, new)):
             changed.set()
 
     with use.using(service):
+        # With `replays=False`, the handler is not called for the slices that are already cached.
         unsubscribe = slices.subscribe(slice_changed, replays=False)
         try:
-            # Connections are held while the workload is scaled to zero, or has no ready pod yet after that.
+            # Nodes make new connections wait while the workload is scaled to zero, or has no ready pod yet.
             while are_connections_held(slices.by_index(BY_SERVICE, service)) and not use.closed.is_set():
                 await first_of(changed.wait(), use.closed.wait())
                 changed.clear()
@@ -43,4 +47,5 @@ async def use_service(
         if not use.closed.is_set():
             yield streams.StreamOutput(opened=True).SerializeToString()
             await use.closed.wait()
+    # `not_done` tells the client that it is safe to send the request again.
     raise Unavailable("this master no longer leads: retry", not_done=True)

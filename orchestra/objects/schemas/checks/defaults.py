@@ -1,8 +1,11 @@
-"""Checks the `default` values in the schema of a CustomResourceDefinition, for `check_schemas`.
+"""Checks the `default` values in the schema of a CustomResourceDefinition, when that is created or updated.
 
 A default must have no unknown fields, and must satisfy its own schema and CEL rules. A `node` is the compiled
 schema of a value. An "embedded resource" is a value with `x-kubernetes-embedded-resource`. The `budget`
 limits the work of one validation, in steps. A "fault" is a validation error that is not yet formatted.
+
+A `Validator` checks a value against its schema, and a `RuleRunner` evaluates the CEL rules. Each takes a
+`ChangeDetector`, which compares values with those before an update.
 """
 
 from typing import Any
@@ -43,6 +46,7 @@ def check_defaults(
             _check_no_unknown_fields(errors, node, path)
         if len(errors.violations) == errors_before:
             errors.extend(path, _validate_default(node, budget))
+    # `has_defaults` is only about the node's descendants.
     if not node.has_defaults:
         return
     if node.items is not None:
@@ -66,7 +70,9 @@ def _check_metadata_default(errors: FieldErrors, default: Any, path: str, metada
 
 
 def _check_no_unknown_fields(errors: FieldErrors, node: SchemaNode, path: str) -> None:
+    # The pruner removes unknown fields in place, and records them in `problems` unless it is quiet.
     pruner = Pruner(quiet=False)
+    # A deep copy, in which a float such as 1.0 becomes an integer.
     copy = normalized(node.default)
     if type(copy) is dict:
         pruner.prune_object(node, copy, _DEFAULT_PATH, node.preserves_unknown, node.is_embedded_resource)
@@ -96,6 +102,7 @@ def _validate_default(node: SchemaNode, budget: ValidationBudget) -> list[Violat
     """Validates a default, both as a new value and as an unchanged one. The paths start with `default`."""
     validator = Validator(budget, ChangeDetector())
     validator.check(node, node.default, _DEFAULT_PATH)
+    # `embedded_errors` are about the apiVersion, kind and metadata of embedded resources.
     if validator.embedded_errors or validator.faults or not node.has_rules:
         return validator.embedded_errors or violations_of(validator.faults)
     runner = RuleRunner(budget, ChangeDetector())

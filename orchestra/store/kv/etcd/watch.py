@@ -1,8 +1,11 @@
 """The watches of a store on an external etcd cluster, served from one shared etcd stream of all keys.
 
-The newest events are kept in memory, and a `WatchHub` serves watches from them, just as it does for the
-built-in store. A watch that needs older events reads them from etcd on its own stream until it has caught up.
-A "bookmark" is a batch without events, which only reports up to which revision nothing has matched.
+The newest events are kept in memory. A `WatchHub` (the "hub") holds the watches that read from there, and its
+`advance` wakes those that match new events. The built-in store uses the same class. A watch that needs older
+events reads them from etcd on its own stream until it has caught up.
+
+A "bookmark" is a batch without events, which only reports up to which revision nothing has matched. An idle
+watch gets one after every BOOKMARK_REVISIONS revisions.
 """
 
 import asyncio
@@ -34,7 +37,7 @@ OpenStream = Callable[[int], ChangeStream]
 
 
 class RecentHistory:
-    """The newest events, from `compact_revision` to `revision` without gaps. Implements `WatchSource`."""
+    """The newest events, from `compact_revision` to `revision` without gaps. The hub reads from it."""
 
     def __init__(self, revision: int) -> None:
         self.revision = revision
@@ -49,6 +52,7 @@ class RecentHistory:
         if len(self.history) > 2 * RECENT_EVENTS:
             self._forget(self.history.copy()[-RECENT_EVENTS].kv.mod_revision)
         if self.history.value_bytes > RECENT_VALUE_BYTES:
+            # Keep only the newest events, whose values fit into half of the limit.
             self._forget(self.history.revision_within(RECENT_VALUE_BYTES // 2))
 
     def _forget(self, revision: int) -> None:
@@ -132,6 +136,7 @@ class EtcdWatches:
             try:
                 await stream.open()
                 self._ready.set()
+                # `read` returns no events only once the stream is closed.
                 while events := await stream.read():
                     self.recent.add(events)
                     self._advance()

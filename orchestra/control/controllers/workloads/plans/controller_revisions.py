@@ -1,7 +1,8 @@
 """Decides which ControllerRevision holds a workload's pod template, and which old revisions to delete.
 
 These pure functions serve the StatefulSet and DaemonSet controllers, through
-`workloads/controller_revisions.py`.
+`workloads/controller_revisions.py`. A revision has the hash of its template at the end of its name and in the
+label REVISION_LABEL ("controller-revision-hash"), and `hash_of` reads it from there.
 """
 
 from collections.abc import Callable, Container, Sequence
@@ -48,7 +49,7 @@ def revision_for_template(
 
 
 def _has_template(revision: apps.ControllerRevision, wanted: core.PodTemplateSpec) -> bool:
-    """Whether a revision holds this template, even if in another format or with an old version's defaults."""
+    """Whether a revision holds this template, even in another format or with an older release's defaults."""
     template = template_in(revision)
     return template is not None and same_template(template, wanted)
 
