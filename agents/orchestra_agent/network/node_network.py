@@ -6,10 +6,14 @@ Services together with the fallback, which gives each Service a loopback address
 is not root) combines both: its pod network is in a separate network namespace, and the proxy serves the
 machine.
 
-The layout is the node's address ranges and device names, and is None without a pod network. It follows from
-the topology, which a master (a control-plane server) sends. `daemon/updates.py` passes those updates to
-`handle`, and calls `sync` when Services have changed. Devices, routes and rules live in the kernel, so they
-keep working while the agent restarts.
+The layout is the node's address ranges and device names, and is None without a pod network. Its `families`
+have the ranges of each IP family. It follows from the topology: the address ranges of the cluster and of all
+nodes, which a master (a control-plane server) sends. `daemon/updates.py` passes those updates to `handle`,
+and calls `sync` when Services have changed. Devices, routes and rules live in the kernel, so they keep
+working while the agent restarts.
+
+`netns.pod_network` describes the network namespace that holds the pod network. A *path* is the way to another
+node's pods, directly or through a VXLAN tunnel. The agent checks each path with ICMP probes.
 """
 
 import asyncio
@@ -90,19 +94,26 @@ class NodeNetwork:
         self._runtime = runtime
         self._fallback = fallback
         self._listener = listener
+        # The cluster's Services and their EndpointSlices.
         self.catalog = proxy.catalog
         self.topology = Topology()
+        # The pods' network devices and addresses, and the current layout.
         self.pods = PodLinks(self.catalog, proxy)
+        # The nftables rules for Services. Their `error` says why they could not be written, or is "".
         self._rules = self.pods.rules
         self._rules.on_error = self._report_condition
+        # Tests whether the machine's firewall lets the pods' packets pass, and sets `problem` if it does not.
         self.firewall = FirewallMonitor(self.pods, self._report_condition)
+        # Enforces NetworkPolicies.
         self.policies = self.pods.policies
         self.policies.save = listener.save_policies
         self.policies.record = listener.record_event
         self.policies.changed = listener.conditions_changed
         # Why this agent can never have a pod network, whatever the topology is; "" if it can.
         self._why_unsupported = prerequisites.check_agent(settings.network, runtime.isolation)
-        # The value of the Node label orchestra.dev/network.
+        # The value of the Node label orchestra.dev/network. PODS means a pod network, and HOST none. VXLAN
+        # means a pod network that other nodes reach only through the tunnel. That is so if --network asks for
+        # it, or if a rootless agent's namespace has a tunnel to other machines (`tunnel_source`).
         self.label: str = PODS
         if self._why_unsupported:
             self.label = HOST
@@ -110,10 +121,12 @@ class NodeNetwork:
             self.label = VXLAN
         # Held while the layout changes, and by the background tasks that need it to stay the same.
         self._layout_lock = asyncio.Lock()
+        # `PeerRoutes` writes the routes to other nodes. `NodeRoutes` keeps them current and checks the paths.
         peers = PeerRoutes(always_vxlan=self.label == VXLAN)
         self._routes = NodeRoutes(
             peers, self.topology, self.pods, self._layout_lock, listener.is_connected, self._report_condition
         )
+        # The DNS server, and the server that answers ARP and NDP for the addresses of LoadBalancer Services.
         self._servers = NetworkServers(
             self._node,
             runtime,
@@ -127,6 +140,7 @@ class NodeNetwork:
         self._shadowed_ports = ShadowedPortReporter(
             self.catalog, lambda: self.pods.layout, listener.record_event
         )
+        # Serves kube-proxy's ports for health checks.
         self.health_ports = HealthPorts(settings.health_port, self._health)
         # The wall time at which the condition PodNetwork last changed, or else at which the agent started.
         self._condition_changed_at = time.time()
@@ -158,6 +172,8 @@ class NodeNetwork:
             return condition.host_network(self._why_no_pod_network)
         layout = self.pods.layout
         routes = self._routes
+        # `routes.state` is the result of the last writing of the routes. `faults` are those that the probes
+        # have found, such as packet loss. `send_only_nodes` send packets, but seem to receive none.
         if netns.pod_network.is_rootless and not (self._rules.error or routes.faults or routes.state.error):
             return condition.rootless_network(layout)
         return condition.pod_network(
@@ -214,7 +230,10 @@ class NodeNetwork:
             return []
 
     def start(self, supervisor: Supervisor, synced: asyncio.Event) -> None:
-        """Starts the network's background tasks. `synced` is set once a master has sent all Services."""
+        """Starts the network's background tasks. `synced` is set once a master has sent all Services.
+
+        The supervisor restarts a task that fails.
+        """
         self._servers.start(supervisor, synced)
         supervisor.start("network-fallback", self._fallback.run)
         supervisor.start("network-health", self.health_ports.run)
@@ -222,6 +241,7 @@ class NodeNetwork:
         # These tasks are needed only with a pod network.
         tasks: dict[str, Callable[[], Awaitable[None]]] = {
             "rules": self._rules.run,
+            # Repairs the routes whenever the machine's network changes.
             "peers": self._routes.watch_kernel,
             "probes": self._routes.check_paths,
             "paths": self._routes.apply_check_results,
@@ -229,12 +249,15 @@ class NodeNetwork:
         if netns.pod_network.is_rootless:
             from orchestra_agent.network.rootless.setup import supervise_holder
 
+            # The holder is a helper process that keeps a rootless agent's namespaces alive.
             supervisor.start("network-namespace-holder", supervise_holder)
         else:
             tasks |= {
+                # Of several nodes on one machine, one serves the machine's own connections to cluster IPs.
                 "host": self._routes.serve_host,
                 "firewall": partial(self.firewall.run, self._layout_lock),
                 "shadowed-ports": self._shadowed_ports.run,
+                # Keeps hostPorts from capturing a loopback address at which a program uses the same port.
                 "loopback": self.pods.loopback.run,
             }
         for name, run in tasks.items():
@@ -259,7 +282,8 @@ class NodeNetwork:
 
         Returns a task that ends when the changes are in effect, or None if they already are.
         """
-        # This task ends when the endpoints that the proxy has removed have answered their connections.
+        # The proxy returns a task that ends when the endpoints that it has removed have answered their
+        # connections, or None.
         proxy_drained = await self._proxy.sync()
         if self.pods.layout is None:
             return proxy_drained
@@ -291,6 +315,7 @@ class NodeNetwork:
 
     async def configure(self) -> None:
         """Brings the node's network in line with the current topology and the node's address."""
+        # The health checks are served at the node's current address.
         self.health_ports.move(self._address.value)
         if not self.is_mode_known:
             return
@@ -322,6 +347,7 @@ class NodeNetwork:
         if layout is not None and not netns.pod_network.is_rootless:
             self._fallback.turn_off()
             return
+        # These ranges, the pod CIDRs, can be reached only from inside a rootless agent's namespace.
         netns.pod_network.internal_ranges = (
             [family.cluster_cidr for family in layout.families] if layout is not None else ()
         )
@@ -371,6 +397,7 @@ class NodeNetwork:
         if not has_gateway:
             # This node may still have devices for an earlier pod CIDR.
             await in_thread(devices.remove, self._names)
+        # This removes the pod networks that other nodes have left behind on this machine.
         await in_thread(devices.remove_abandoned, self._names)
         if overlap := await in_thread(prerequisites.check_overlap, layout):
             return overlap
@@ -394,6 +421,7 @@ class NodeNetwork:
         if sync:
             await self._rules.sync()
         if not self._rules.error:
+            # This makes the kernel track them for at least an hour, as kube-proxy does.
             devices.track_half_closed_connections()
 
     async def _remove_from_kernel(self) -> None:
@@ -430,6 +458,7 @@ class NodeNetwork:
         elif has_network and before.status != "True" and before.reason != "HostNetwork":
             event = RecordEvent("Normal", "PodNetworkWorks", current.message, container="")
             self._listener.record_event(None, event)
+        # A node that cannot forward packets to pods leaves the LoadBalancer addresses to other nodes.
         self._servers.set_can_serve(not self.firewall.problem)
         self._listener.conditions_changed()
 

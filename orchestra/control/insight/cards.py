@@ -1,7 +1,12 @@
 """Builds the "cards" of the dashboard's overview: the summary of one node, application or volume claim.
 
-An "application" is a top-level workload, or a pod without one. Each card is built from an entry of the
-ClusterIndex when `overview.py` first needs it, and is shared by all callers until the entry changes.
+An "application" is a top-level workload, or a pod without one. The ClusterIndex has an entry for each node,
+application and claim, with a `PodRow` for each of its pods: the few fields that the overview needs. Each card
+is built from an entry when `overview.py` first needs it, and is shared by all callers until the entry
+changes.
+
+The `health` of an entry or a pod begins with its state, and a short status text such as "3 of 4 ready". An
+`ObjectName` identifies an object. Its `key` is a string for that, and its `ref` is a protobuf message.
 """
 
 import heapq
@@ -24,11 +29,12 @@ from orchestra.pb import apps, batch, core
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.informer import BY_CONTROLLER, Key
 
-# A card lists at most this many pods, and this many copies (the replica and the snapshots) of a volume.
+# A card lists at most this many pods, and this many copies of a volume. The copies are its snapshots, and its
+# "replica", which is a copy on another node.
 PODS_MAX: Final = 120
 _COPIES_MAX: Final = 4
-# If a card has too many pods, it shows those whose state has the lowest rank. The states are the values of
-# `State` in insight_v1.proto.
+# If a card has too many pods, it shows those whose state has the lowest rank. The states mean, in this order:
+# needs attention, is making progress, is being deleted, is as desired, has failed, is inactive on purpose.
 _URGENCY: Final = {
     state: rank for rank, state in enumerate((pb.BAD, pb.BUSY, pb.LEAVING, pb.WELL, pb.FAILED, pb.IDLE))
 }
@@ -62,6 +68,7 @@ def _add_pod(card: pb.Card, name: str, row: PodRow) -> pb.Pod:
 
 def allocatable_of(node: core.Node) -> pb.Amounts:
     """Returns a node's allocatable cpu, memory and number of pods."""
+    # The amounts are integers: millicores for cpu, and bytes for memory.
     amounts = amounts_of(node.status.allocatable)
     return pb.Amounts(
         cores=amounts.get("cpu", 0) / 1000, memory_bytes=amounts.get("memory", 0), pods=amounts.get("pods", 0)
@@ -96,6 +103,7 @@ def fill_application(index: ClusterIndex, name: ObjectName, entry: IndexEntry, c
         ingresses = index.informers.of(kinds.INGRESS).list(name.namespace)
         labels = _pod_labels(index, obj, entry)
         entry.addresses = addresses_for(labels, services, ingresses, index.gateway_urls)
+    # `built_in` has the addresses from Ingresses and Services, and `of_gateways` the URLs from Gateways.
     card.addresses.extend(entry.addresses.built_in)
     card.gateway_urls.extend(entry.addresses.of_gateways)
 
@@ -112,6 +120,8 @@ def _pod_labels(
 
 def _current_revision(index: ClusterIndex, obj: ApiObject) -> str:
     """Returns the revision hash that a workload's up-to-date pods have as a label, or "" if it is unknown."""
+    # The index BY_CONTROLLER finds objects by the uid of their controlling owner. HASH_LABEL is the label
+    # pod-template-hash.
     uid = obj.metadata.uid
     if isinstance(obj, apps.StatefulSet):
         return obj.status.updateRevision

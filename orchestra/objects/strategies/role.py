@@ -57,6 +57,7 @@ class RoleStrategy(Strategy[RoleT]):
     """The strategy for Roles, and the base class of the strategy for ClusterRoles."""
 
     allows_create_on_update = True
+    # The name need only be valid as one segment of a URL path, so it may be "system:viewer", for example.
     name_syntax = "path_segment"
     columns = ("NAME", "CREATED AT")
     describes_events = "never"

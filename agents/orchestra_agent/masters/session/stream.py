@@ -1,5 +1,6 @@
-"""Serves one stream of the agent's session with the leading master: one gRPC call of `Agents.Session`.
+"""Serves one stream of the agent's session with the leader: one gRPC call of `Agents.Session`.
 
+The leader is the master that runs the controllers. Another master may relay the session to it.
 `master_session.py` creates a `SessionStream` for each attempt. The agent first sends Register, and after the
 master's Welcome it sends reports, Events and heartbeats. The master sends batches of changed objects
 (`Orders` messages), which the agent applies in order and acknowledges. The messages are defined in
@@ -69,10 +70,15 @@ class StreamRequests:
 class SessionContext:
     """The objects that all successive streams of one agent share."""
 
+    # Builds the messages that describe the node, and carries out what the master's messages ask for.
     handler: SessionHandler
+    # The known masters' addresses, which of them are unreachable, and the pace.
     masters: MasterChooser
+    # Opens the connections to masters.
     dialer: MasterDialer
+    # The reports and Events that wait to be sent.
     outbox: AgentOutbox
+    # What the masters last answered to Register and to heartbeats, including the lease.
     registration: Registration
     requests: StreamRequests
     rng: random.Random
@@ -111,8 +117,11 @@ class SessionStream:
         context.outbox.start_stream()
         message = wire.AgentMessage(register=context.handler.register())
         register = message.register
+        # This tells the master that the agent's version understands the pace.
         register.follows_pace = True
+        # Before its first session, an agent lets a large cluster tell it to connect to a master at random.
         register.may_choose_master = context.masters.may_choose_master
+        # This replaces the pod reports by the last receipt. They are sent later if the master rejects that.
         left_out = context.outbox.use_receipt(register)
         await self._write(message)
         async with asyncio.timeout(timeout_s):
@@ -142,6 +151,7 @@ class SessionStream:
         context.requests.wake.set()
         sending = loop.create_task(self._send(), name="session-up")
         receiving = loop.create_task(self._receive(), name="session-down")
+        # This retries the unreachable masters, and returns once a relayed session can move to the leader.
         retrying = context.dialer.retry_masters(
             connection.address, relayed_to, context.requests.request_heartbeat
         )
@@ -209,21 +219,27 @@ class SessionStream:
                 case "welcome":
                     self._handle_later_welcome(message.welcome)
                 case "heard":
+                    # `extension_ms` is how much longer than usual this lease lasts.
                     context.registration.renew_lease(message.heard.asked_ns, message.heard.extension_ms)
                 case "receipt":
                     context.outbox.take_receipt(message.receipt)
                 case "drained":
+                    # No node routes new connections to this deleted pod any more, so it may be stopped.
                     handler.handle_drained(message.drained.uid)
                 case "reboot":
                     handler.reboot(message.reboot)
                 case "follow_loads":
+                    # The master names the pods whose CPU and memory usage a later "load_query" asks for.
                     self.was_asked_for_loads = True
                     handler.follow_loads(message.follow_loads.uids)
                 case "load_query":
                     handler.handle_load_query(message.load_query)
                 case "idle_query":
+                    # The master asks how long Services have been unused, in order to scale them to zero.
                     handler.handle_idle_query(message.idle_query)
                 case "open_log" | "open_stream" | "close_stream" | "measure":
+                    # Logs, exec, attach, port forwarding and the pods' resource usage ("measure") each get a
+                    # gRPC call of their own.
                     handler.open_stream(message, self._connection.stub)
                 case "refused":
                     return message.refused
@@ -239,6 +255,7 @@ class SessionStream:
             self._apply_pace(welcome)
         context.masters.on_welcome(welcome.masters)
         context.registration.masters = tuple(welcome.masters)
+        # This wakes the tasks that wait for a change of the registration.
         context.registration.notify()
         if welcome.try_masters:
             context.dialer.probe_all_masters()
@@ -249,8 +266,8 @@ class SessionStream:
         if catching_up is not None:
             catching_up.add_done_callback(self._acknowledge)
         if orders.synced:
-            # The back-off is reset here and not at the Welcome, so that a stream that keeps failing during
-            # the snapshot backs off.
+            # `on_synced` resets the back-off for reconnecting. That happens here and not at the Welcome, so
+            # that a stream that keeps failing during the snapshot backs off.
             self.is_synced = True
             self._context.on_synced()
         self._acknowledge()

@@ -1,5 +1,8 @@
 """Creates and checks the paths of hostPath volumes, and checks that containers can mount a path of the node.
 
+`is_host_root` says whether the agent is root on the machine, and not only in a user namespace. Any other
+agent is "rootless".
+
 Source: Kubernetes, "Volumes", hostPath.
 """
 
@@ -54,10 +57,12 @@ def provide_host_path(source: core.HostPathVolumeSource) -> Path:
 def check_visible(path: Path, spawner_root: str) -> None:
     """Checks that containers will see the same folder at a path of the node as the agent does.
 
-    A rootless agent's containers get their mounts from the mount namespace of the spawner (the container
-    runtime), which the agent sees below `spawner_root`. That namespace may lack a disk that was mounted
-    later, and containers would then write to the folder under the mount point. The containers of a root agent
-    get the agent's own mounts. Raises: VolumeFailure, OSError.
+    A rootless agent's containers get their mounts from the mount namespace of the spawner (their parent
+    process). The agent sees that namespace below `spawner_root`, which is "" if the spawner has none of its
+    own. The namespace may lack a disk that was mounted later, and containers would then write to the folder
+    under the mount point. The containers of a root agent get the agent's own mounts.
+
+    Raises: VolumeFailure, OSError.
     """
     if not spawner_root or is_host_root():
         return
@@ -85,6 +90,7 @@ def check_shared(path: Path) -> None:
     finally:
         os.close(fd)
     for mount in mounts:
+        # The `tags` are the optional fields of a line of /proc/self/mountinfo.
         if mount.id == number and not any(tag.startswith("shared:") for tag in mount.tags):
             point = mountinfo.printable(mount.point)
             raise VolumeFailure(

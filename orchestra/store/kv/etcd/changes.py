@@ -1,6 +1,8 @@
 """Reads the changes of all keys from an external etcd cluster, and resumes when the watch stream breaks.
 
-`watch.py` serves the store's watches from such streams.
+When a cluster keeps its objects in etcd, `watch.py` serves the watches of Orchestra's key-value store from
+such streams. An `EtcdEndpoint` is one etcd member, with gRPC clients for its services `auth` and `watch`.
+`login` keeps the token for etcd's authentication.
 """
 
 import asyncio
@@ -74,6 +76,7 @@ class ChangeStream:
         Returns None if this stream is closed.
         """
         while not self._closed.is_set():
+            # This raises StoreUnavailable if the store is closed.
             self._connection.check_open()
             try:
                 if self._call is None:
@@ -103,6 +106,7 @@ class ChangeStream:
         await endpoint.login.ensure_logged_in(endpoint.auth, OPEN_SECONDS)
         # The generated stub's type describes grpcio's calls, not those of our own RPC layer.
         watch: Any = endpoint.watch.Watch
+        # This metadata has the token, and makes the call fail if the member has no Raft leader.
         call: Call = watch(metadata=endpoint.login.metadata_requiring_leader)
         self._call = call
         # In etcd's API, this key and range end select all keys.
@@ -149,6 +153,7 @@ class ChangeStream:
             self._discard_call()
             raise Compacted(response.compact_revision)
         if response.canceled:
+            # If the reason is an outdated token, the next call logs in again.
             self._connection.login.invalidate_if_stale(response.cancel_reason)
             raise StoreUnavailable(
                 f"etcd has canceled the watch: {response.cancel_reason or 'no reason given'}"
@@ -162,6 +167,7 @@ class ChangeStream:
         self._discard_call()
         wait_ms = self._backoff.next_ms()
         if not self._broken:
+            # `cause` words a gRPC error for an operator.
             why = cause(error) if isinstance(error, CallError) else str(error)
             address = self._endpoint.address if self._endpoint else ""
             log.info("the watch stream has broken, resuming it", etcd=address, why=why)
