@@ -1,4 +1,8 @@
-"""etcd's Cluster service: lists and changes the members of the masters' Raft group."""
+"""etcd's Cluster service: lists and changes the members of the Raft group of Orchestra's store.
+
+Each member is a master (a control-plane server), and `Backend` is the local one. A member has separate
+addresses for the other members, for Orchestra's API and for etcd's API.
+"""
 
 from collections.abc import Sequence
 from typing import Final
@@ -15,7 +19,10 @@ _SCHEME: Final = "http"
 
 
 class EtcdClusterService:
-    """Implements the Cluster service. Its methods raise EtcdError, MembershipRefused and store errors."""
+    """Implements the Cluster service. Its methods raise EtcdError, MembershipRefused and store errors.
+
+    As in etcd, the headers of its responses have the revision 0 (`without_revision`).
+    """
 
     def __init__(self, backend: Backend, headers: HeaderFactory) -> None:
         self._backend = backend
@@ -23,6 +30,7 @@ class EtcdClusterService:
 
     async def list(self, request: pb.MemberListRequest) -> pb.MemberListResponse:
         if request.linearizable:
+            # Wait until this member has applied every write that was acknowledged before this call.
             await self._backend.store.read_barrier()
         return pb.MemberListResponse(header=self._headers.without_revision(), members=self._members())
 

@@ -3,6 +3,8 @@
 `routes.py` registers the handlers for every stored kind. Objects stay serialized as protobuf from the store
 to `rendering.py`, which converts them to the client's format. A revision is a resourceVersion as a number.
 `call.resource` is the requested API version of a resource, and its `stored` is the kind that it is stored as.
+`call.target` has the namespace and the name from the URL path. `renderer.conversion_target` is the API
+version to which the store converts custom objects, if they need a conversion.
 """
 
 from typing import Any, Final
@@ -74,7 +76,8 @@ class ReadHandlers:
         kind = call.resource.stored
         revision = parse_resource_version(call.query.text("resourceVersion"))
         if revision > self._objects.store.revision:
-            # This master has not reached that revision. The list is only made to wait for it, or to fail.
+            # This replica of the store has not reached that revision. The list is only made to wait for it,
+            # or to fail.
             await self._objects.list_encoded(kind, target.namespace, limit=1, revision=revision)
         encoded = await self._objects.get_encoded(
             kind, target.namespace, target.name, renderer.conversion_target
@@ -92,6 +95,8 @@ class ReadHandlers:
             # Kubernetes serves this from its watch cache, and ignores the limit. Informers list this way, and
             # so need only one request.
             limit = 0
+        # Both checks raise Expired for a revision from before the namespace was created, so that a caller
+        # cannot read the objects of an earlier namespace of the same name.
         await check_continue_token(self._objects, call.resource.stored, call.target.namespace, token)
         if exact:
             await check_revision_readable(
@@ -106,7 +111,6 @@ class ReadHandlers:
             exact=exact,
             # As in Kubernetes, continue tokens expire with age.
             expiring=True,
-            # The API version to which the store converts custom objects, if they need a conversion.
             form=renderer.conversion_target,
             **selector_arguments(call),
         )

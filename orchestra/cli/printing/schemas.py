@@ -27,9 +27,9 @@ def explain_schema(
     for step in path:
         fields, _ = _fields(node, common_fields)
         if step not in fields:
-            near = nearest(step, list(fields))
+            suggestion = nearest(step, list(fields))
             raise OrchestraError(
-                f'field "{step}" does not exist' + (f', did you mean "{near}"?' if near else "")
+                f'field "{step}" does not exist' + (f', did you mean "{suggestion}"?' if suggestion else "")
             )
         node = fields[step]
     lines = []

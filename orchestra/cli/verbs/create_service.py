@@ -37,6 +37,7 @@ def _build_service(name: str, service_type: str, ports: list[str]) -> core.Servi
 
 
 async def _create_service(service_type: str, session: Session) -> int:
+    """Returns the exit code. `session` is this run of the command line, with its arguments and its client."""
     options = session.options
     name = session.single_argument("NAME")
     # Each of --clusterip and --node-port exists for only one type of Service.
@@ -54,6 +55,7 @@ async def _create_service(service_type: str, session: Session) -> int:
         if not options.external_name:
             raise UsageError("--external-name is required: the DNS name that the service is an alias of")
         service.spec.externalName = options.external_name
+    # `create` sends the Service and prints a line about it. `finish` prints the object if -o asks for that.
     changes = ChangePrinter(session)
     await changes.create(service)
     changes.finish()
@@ -80,18 +82,18 @@ _SERVICE_TYPES = (
 
 SERVICE_COMMANDS = tuple(
     Command(
-        f"create {noun}",
-        "Create a service.",
-        "(clusterip | nodeport | loadbalancer | externalname) NAME [options]",
+        name=f"create {noun}",
+        summary="Create a service.",
+        usage="(clusterip | nodeport | loadbalancer | externalname) NAME [options]",
         commands=tuple(
             Command(
-                f"create {noun} {word}",
-                f"Create a service of type {service_type}.",
-                "NAME [--tcp=PORT:TARGET] [options]",
-                (*_FLAGS, *([extra_flag] if extra_flag is not None else [])),
-                f"orchestra create service {word} web "
+                name=f"create {noun} {word}",
+                summary=f"Create a service of type {service_type}.",
+                usage="NAME [--tcp=PORT:TARGET] [options]",
+                flags=(*_FLAGS, *([extra_flag] if extra_flag is not None else [])),
+                examples=f"orchestra create service {word} web "
                 + ("--external-name=example.com" if word == "externalname" else "--tcp=80:8080"),
-                partial(_create_service, service_type),
+                run=partial(_create_service, service_type),
             )
             for word, service_type, extra_flag in _SERVICE_TYPES
         ),

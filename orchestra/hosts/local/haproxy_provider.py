@@ -2,7 +2,8 @@
 
 Nodes need HAProxy to serve "routes", the HTTP rules of Ingresses and Gateways. So it is downloaded only when
 the cluster gets its first route. It comes from Debian's archive, and is unpacked into the user's cache. The
-nodes' agents keep looking for HAProxy, and find it there without a restart.
+agents (the node daemons) keep looking for HAProxy, and find it there without a restart. `find_haproxy` is
+that search, and raises NoHAProxy if neither the system nor the cache has one that runs.
 """
 
 import asyncio
@@ -59,14 +60,16 @@ class HAProxyProvider:
         if await self._lacks_system_haproxy():
             self.awaits_route = True
             proxy_selector = ",".join(f"{key}={value}" for key, value in PROXY_LABELS.items())
-            # Wait for the first Event of a node whose proxy cannot start, or for the first proxy pod. The
-            # condition `bool` holds as soon as any object matches.
+            # Wait for the first Event of a node whose proxy cannot start, or for the first pod that stands
+            # for a node's proxy. The condition `bool` holds as soon as any object matches, and None means no
+            # timeout.
             await first_of(
                 watch_objects_until(client, EVENT, "", bool, None, fields="reason=ProxyFailed"),
                 watch_objects_until(client, POD, "kube-system", bool, None, labels=proxy_selector),
             )
             self.awaits_route = False
             if await self.provide() and await self._lacks_system_haproxy():
+                # The HAProxy in use is a downloaded one, so replace it if Debian has a newer version.
                 try:
                     await self._install()
                 except OrchestraError as error:
@@ -113,7 +116,9 @@ class HAProxyProvider:
 
         folder = Path(download_folder())
         try:
+            # The workspace has the download cache and a scratch folder, in which `new_path` names a new file.
             with open_workspace(self._say) as workspace:
+                # This is a .tar.gz file. Its `name`, which contains a hash, is that of the folder to fill.
                 packed = await newest_haproxy(cpu_architecture(), workspace, self._archive or DebianArchive())
                 if not (folder / packed.name).is_dir():
                     scratch_folder = workspace.new_path()

@@ -1,8 +1,11 @@
-"""Adds a new master to a running cluster, for `orchestra master --join`.
+"""Adds a new master (control-plane server) to a running cluster, for `orchestra master --join`.
 
-`bootstrap.prepare_bootstrap` imports this module only for that flag, because it needs the whole client. The
-new master fetches the cluster's cryptographic keys, and adds itself as a Raft learner. `own_member.py` has it
-promoted later.
+`bootstrap.prepare_bootstrap` imports this module only for that flag, because importing Orchestra's API client
+takes time. The new master fetches the cluster's private keys (the "keyring"), and adds itself as a Raft
+learner. `own_member.py` has it promoted later.
+
+`settings.join` has the API addresses of running masters. `settings.peer_advertise` is the address at which
+the other Raft members will reach this one.
 """
 
 import asyncio
@@ -60,6 +63,7 @@ async def join_cluster(settings: MasterSettings, keys: MasterKeys) -> Bootstrap:
     if own is None:
         raise OrchestraError(f"{settings.name} was added to the cluster and removed at once: try again")
     if own.started:
+        # A member of this name has run before. It may have voted, so it must not return with an empty disk.
         raise _name_taken(settings)
     if settings.peer_advertise not in own.peer_addresses:
         raise OrchestraError(
@@ -82,8 +86,9 @@ def _name_taken(settings: MasterSettings) -> OrchestraError:
 async def _fetch_keys(settings: MasterSettings, keys: MasterKeys) -> None:
     """Fetches the cluster's cryptographic keys and saves them.
 
-    It authenticates with the join string (a token and the pinned certificate authority). Without one, it
-    relies on the other master trusting local programs of the same user.
+    It authenticates with the join string, which the user supplies. That has a token, and the public key of
+    the cluster's certificate authority (`pin`). Without a join string, it relies on the other master trusting
+    local programs of the same user.
     """
     join = settings.join_string
     credentials = Credentials(pinned_authority(join.pin), token=join.token) if join else Credentials()
@@ -173,5 +178,6 @@ def _configuration(answer: api.MembersResponse) -> Configuration:
     return Configuration(
         voters=frozenset(info.id for info in infos if info.is_voter),
         learners=frozenset(info.id for info in infos if info.is_learner),
+        # Raft stores the members' names and addresses as opaque bytes.
         context=encode_membership(infos),
     )

@@ -1,4 +1,4 @@
-"""Computes a pod's quality-of-service (QoS) class from its requests and limits, for masters and agents."""
+"""Computes a pod's quality-of-service (QoS) class from its requests and limits."""
 
 from collections.abc import Mapping
 

@@ -1,7 +1,8 @@
-"""TLS for a master's calls to webhooks and aggregated servers. `pools.py` calls it for each new connection.
+"""TLS for the API server's calls to webhooks and aggregated API servers.
 
-A server with a caBundle is verified after the handshake by Go's rules, so that Orchestra accepts the same
-certificates as kube-apiserver. Without a caBundle, OpenSSL verifies it against the system's CAs.
+`pools.py` calls it for each new connection. A server with a caBundle is verified after the handshake by the
+rules of Go's crypto/x509, so that Orchestra accepts the same certificates as kube-apiserver. Without a
+caBundle, OpenSSL verifies it against the system's CAs.
 """
 
 import asyncio
@@ -20,7 +21,10 @@ from orchestra.store.objects.extension_client import ExtensionServer, FailureCau
 
 
 class TlsClient:
-    """The TLS client for one server. `client_certificate` is the certificate that the master presents."""
+    """The TLS client for one webhook or aggregated API server.
+
+    `client_certificate` has the certificate and the key with which Orchestra authenticates to that server.
+    """
 
     def __init__(self, server: ExtensionServer, client_certificate: Tls | None) -> None:
         self._client_certificate = client_certificate
@@ -29,7 +33,10 @@ class TlsClient:
         self._trusted: Sequence[Certificate] = ()
 
     async def secure(self, stream: ByteStream) -> TlsTunnel:
-        """Performs the handshake, and verifies the server. Raises: RemoteError, ApiError, OSError."""
+        """Performs the handshake on a plain connection, verifies the server, and returns the TLS connection.
+
+        Raises: RemoteError (a failed call, with its cause), ApiError, OSError.
+        """
         server = self._server
         verifies_ca_bundle = bool(server.ca_bundle) and not server.skips_verification
         if verifies_ca_bundle and not self._trusted:

@@ -1,10 +1,13 @@
 """The taint eviction controller: deletes the pods of nodes that are lost, tainted or shutting down.
 
-A node is *lost* while its agent is disconnected. While many nodes are lost, they are also *cut off*: their
-pods have been removed from all EndpointSlices already. For such a node, writes are saved: there is one event
-for the node instead of one for each pod, and only the pods that stay are marked as not ready.
+A node is *lost* while its agent (the node daemon, like the kubelet) is disconnected. While many nodes are
+lost, they are also *cut off*: their pods have been removed from all EndpointSlices already. For such a node,
+writes are saved: there is one Event for the node instead of one for each pod, and only the pods that stay are
+marked as not ready.
 
-The node lifecycle controller (`lifecycle`) creates this reconciler, and queues the nodes.
+The node lifecycle controller (`lifecycle`) creates this reconciler, and queues the nodes. It also computes
+each node's `NodePlan`: the pods to `evict` now, the pods to mark as `unready`, and the node's new Ready
+`condition` and `taints`, which are None if they stay as they are.
 """
 
 from collections.abc import Callable
@@ -42,9 +45,10 @@ _EVICTION_REASON = "TaintManagerEviction"
 
 
 class EvictionsReconciler:
-    """Evicts the pods that are due. The keys are node names.
+    """Evicts the pods that a node's plan lists. The keys are node names.
 
-    `plan` plans a node again, because eviction may have been slowed down while the key was in the queue.
+    `plan` computes a node's plan again. While the key was in the queue, more nodes may have been lost, and
+    evictions are slowed down when many are.
     """
 
     def __init__(
@@ -63,6 +67,7 @@ class EvictionsReconciler:
         self._health = health
         self._cut_off = cut_off
         self._plan = plan
+        # Makes the writes, and remembers them by node until the informers' caches show them.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
 
     def all_keys(self) -> list[str]:
@@ -87,6 +92,7 @@ class EvictionsReconciler:
                 self._objects, [each.pod for each in plan.evict], self._cut_off
             )
         due = [each for each in plan.evict if each.pod.metadata.uid not in kept_uids]
+        # The writes of each batch run concurrently.
         count = sum(await run_in_batches([partial(self._evict, observed, each) for each in due]))
         if observed.is_cut_off:
             if count:
@@ -121,13 +127,17 @@ class EvictionsReconciler:
             ready.lastTransitionTime.CopyFrom(time_from_ns(self._clock.wall_ns()))
             return True
 
+        # `mutate` applies `change` to the pod, and writes it if that returns True. `unless_gone` returns None
+        # instead of raising if the pod has been deleted or replaced.
         await unless_gone(writes.mutate(node, pod, change, subresource="status"))
 
     async def _evict(self, observed: NodeObserved, eviction: Eviction) -> bool:
         """Deletes a pod. Returns False if it was already gone."""
         pod = eviction.pod
         node = observed.node.metadata.name
+        # `force` is set if no agent is there to confirm the pod's termination.
         grace_s = 0 if eviction.force else eviction.grace_s
+        # A Job's pod gets the condition DisruptionTarget, on which the Job's pod failure policy may match.
         await mark_job_pod_disrupted(
             self._objects, pod, "DeletionByTaintManager", f"evicted from node {node}"
         )

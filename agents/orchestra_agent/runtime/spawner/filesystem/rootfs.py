@@ -4,15 +4,23 @@ Its base is an image, or the node's files with the host's other file systems (re
 its own PID namespace, /sys, /dev/pts, the pod's /dev/shm, and the volumes. To "stage" a mount is to make it
 in a scratch directory, possibly before the container is known, and to move it into the root later.
 
-`child` calls `stage`, `build`, `mount_cgroups`, `enter` and `make_read_only`, in this order.
+`containers/child.py` calls `stage`, `build`, `mount_cgroups`, `enter` and `make_read_only`, in this order. It
+runs in a fork of the spawner, the parent process of all containers. "Node" and "host" both mean this machine.
+The argument `node` has what the roots of all containers share, `pod` has what those of one pod share in a
+tmpfs at `pod.path`, and `config` describes the container.
 """
 
 # The key `base` of the configuration is "image", "node" (the node's files below a writable layer), "live"
 # (the node's files without an overlay) or "programs" (an empty root with only the node's paths in `shown`). A
-# container is `confined` if Pod Security applies to it.
+# container is `confined` if Pod Security applies to it. `layers` has the directories of its image's layers,
+# and `image_volumes` the paths of the image's VOLUME instructions.
 #
 # Two read-only layers lie over the node's files. The "node's layer" hides /tmp, /run and `node.hidden`, the
 # data directories of Orchestra. The pod's layer, its folder `names`, has `pod.files`, such as /etc/hosts.
+#
+# `node.overlay_options` and `node.image_options` are the mount options for an overlay of the node's files and
+# of an image. Each is "" if such an overlay does not work here. `node.upper_in_memory` and
+# `node.image_upper_in_memory` say that the disk cannot hold the writable (upper) layer of such an overlay.
 
 from __future__ import annotations
 
@@ -77,9 +85,11 @@ def stage(node: NodeRootfs, config: ProcessConfig) -> None:
     if _is_image(config):
         image_mounts.stage(node)
     else:
+        # `node.sysfs` is a read-only copy of /sys in which sensitive files are hidden.
         mount("/sys" if security["privileged"] else node.sysfs, f"{staging}/sys", "", MS_BIND | MS_REC)
         mount("devpts", f"{staging}/dev/pts", "devpts", MS_NOSUID | MS_NOEXEC, DEVPTS_OPTIONS)
         _stage_host_mounts(node)
+    # Unless its procMount is Unmasked, the container sees some kernel files read-only, and others as empty.
     if security["unmasked"]:
         return
     for path in node.read_only:
@@ -106,6 +116,7 @@ def build(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> list[tuple
     if os.isatty(0):
         # The terminal is not in the container's devpts, so this lets ttyname(3) find it as /dev/console.
         bind_device(root, os.ttyname(0), "/dev/console")
+    # These are the mounts that the agent has requested for the container.
     volumes += volume_sources.requested(config)
     if config["image_volumes"]:
         volumes += image_volumes.make(
