@@ -1,8 +1,11 @@
 """Parses, validates and stores the cluster's IP address ranges and its DNS domain.
 
-The settings come from the masters' flags, and are stored in the ServiceCIDR object `kubernetes`: the service
-ranges in its spec, and everything else in its annotations. Controllers and admission read them from there.
-The `parse_*` functions raise ValueError with a message for the user.
+The settings come from the flags of the masters (the control plane servers), and are stored in the ServiceCIDR
+object `kubernetes`: the service ranges in its spec, and everything else in its annotations. Controllers and
+admission read them from there.
+
+The `parse_*` functions raise ValueError with a message for the user. The imported `cidr_problem` and
+`ip_problem` return an error message, or None for valid text.
 """
 
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,8 @@
 """Writes the sections of `describe` for containers, tolerations and pod templates, in kubectl's format.
 
-The `describe` methods of pods and workloads call it, and so does `orchestra rollout`. The last argument of
-`out.line` and `out.field` is the level of indentation.
+The `describe` methods of pods and workloads call it, and so does `orchestra rollout`. A `Description`
+collects the output: `line` adds a plain line, `field` a name with its value, `values` a name with a list, and
+`labels` a name with a map. The last argument of each is the level of indentation.
 """
 
 from collections.abc import Mapping, Sequence
@@ -159,6 +160,7 @@ def _resource_ref_value(spec: core.Container, selector: core.ResourceFieldSelect
     quantities = spec.resources.limits if section == "limits" else spec.resources.requests
     if resource not in quantities:
         return "node allocatable" if selector.resource in ("limits.cpu", "limits.memory") else "0"
+    # `nanos` is a quantity as an integer, in billionths.
     divisor = parse_quantity(selector.divisor.string or "1").nanos or parse_quantity("1").nanos
     return str(-(-parse_quantity(quantities[resource].string).nanos // divisor))
 

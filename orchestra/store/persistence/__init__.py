@@ -1,8 +1,8 @@
-"""The files in a master's data directory: the Raft write-ahead log and the snapshots.
+"""The data files of a master (a control plane server): the Raft write-ahead log and the snapshots.
 
 This package handles file formats, checksums, syncing and recovery after a crash. It treats the contents of
 records as opaque bytes; `store/replication/storage` gives them their meaning. The log and the snapshots are
-accessed through the `Disk` protocol, so that simulations can inject faults.
+accessed through the `Disk` protocol, so that tests can substitute a simulated disk that injects faults.
 
 Start with `records.py` (the file format), then read `wal.py` and `snapshots.py`.
 """

@@ -30,6 +30,7 @@ _META: Final = "io.k8s.apimachinery.pkg.apis.meta.v1"
 PATCH_DEFINITION: Final = f"{_META}.Patch"
 
 # The name prefixes for those of our protobuf packages whose Go types are not in the module k8s.io/api.
+# `orchestra.rest.v1` has the messages that only the REST API sends, which come from several Go packages.
 _PACKAGES: Final = {
     "orchestra.meta.v1": _META,
     "orchestra.rest.v1": _META,
@@ -116,7 +117,8 @@ class Definitions:
     """Collects the definitions that one document refers to.
 
     major: the version of OpenAPI, 2 or 3.
-    encode: is applied to each finished schema of a custom kind, for example to serialize it in steps.
+    encode: is applied to each finished schema of a custom kind, for example to serialize it in steps. The
+        default returns the schema unchanged.
     """
 
     def __init__(self, major: int, encode: Callable[[Json], Steps] = unchanged) -> None:
@@ -185,6 +187,7 @@ class Definitions:
             converter = SchemaConverter(
                 self.major, {**_type_fields(), "metadata": metadata_schema}, self._encode
             )
+            # `props` returns the version's openAPIV3Schema.
             schema = yield from converter.convert_root(custom_version.props())
             paths = [
                 {"fieldPath": each.jsonPath.removeprefix(".")}
@@ -237,6 +240,7 @@ class Definitions:
 
     def _definition(self, schema: Schema, resource: Resource | None) -> Json:
         properties = {field.name: self._property(schema, field, resource) for field in schema}
+        # The apiVersion and kind, or None if the message is only a part of objects.
         gvk = self._types.get(schema) or type_meta(schema.message_type)
         return _without_empty(
             ("description", message_doc(resource, schema.name)),
@@ -248,8 +252,8 @@ class Definitions:
 
     def _property(self, schema: Schema, field: Field, resource: Resource | None) -> Json:
         value = self._value(field, resource)
-        if values := choices(schema.name, field.name):
-            value = {**value, "enum": list(values)}
+        if enum_values := choices(schema.name, field.name):
+            value = {**value, "enum": list(enum_values)}
         extra_keys = _without_empty(
             ("description", field_doc(resource, schema.name, field.name)), *_merge_extensions(field)
         )
@@ -261,8 +265,8 @@ class Definitions:
         # Go writes the zero value of a scalar that is neither a pointer (`plain`) nor `omitempty`.
         has_zero_default = field.plain and field.always_written and "type" in value
         if self.major == 3 and (field.key_default or has_zero_default):
-            # A client that merges lists like the server needs the default of a key that an item omits.
-            # `served_zero` is the JSON value that the API writes for the field when it is unset.
+            # A client that merges lists like the server needs `key_default`: the value of a list-map key that
+            # an item omits. `served_zero` is the JSON value that the API writes for a field that is unset.
             extra_keys["default"] = field.key_default or served_zero(field)
         return self._extend(value, {**extra_keys, **atomic})
 
@@ -311,6 +315,7 @@ class Definitions:
 
 
 def _type_fields() -> Json:
+    """Returns the properties `apiVersion` and `kind`, with the descriptions that all kinds share."""
     return {
         "apiVersion": {"description": field_doc(None, "", "apiVersion"), "type": "string"},
         "kind": {"description": field_doc(None, "", "kind"), "type": "string"},
@@ -318,7 +323,10 @@ def _type_fields() -> Json:
 
 
 def _merge_extensions(field: Field) -> Iterable[tuple[str, object]]:
-    """Yields the extensions that describe how server-side apply and a strategic merge patch treat a field."""
+    """Yields the extensions that describe how server-side apply and a strategic merge patch treat a field.
+
+    A list of scalars is a set for the former if `list_set` is true, and for the latter if `merge_set` is.
+    """
     if field.is_list:
         if field.map_keys:
             list_type = "map"

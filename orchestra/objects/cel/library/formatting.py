@@ -30,7 +30,8 @@ _HEX: Final = (
     (*_INTEGERS, "string", "bytes"),
     "only integers, byte buffers, and strings can be formatted as hex",
 )
-# For each verb: the kinds of values that it accepts, and its error message for other kinds.
+# For each verb: the kinds of values that it accepts, and its error message for other kinds. COMPARABLE has
+# the scalar types, whose values can be ordered with `<`, and `value_kind` is a type's kind.
 _VERBS: Final = {
     "s": (
         (*(of_type.value_kind for of_type in COMPARABLE), "list", "map", "type", "null_type"),
@@ -90,6 +91,7 @@ def _format(run: EvalRun, template: str, arguments: Sequence[Any]) -> str:
     parts = []
     for piece in parse_template(template, len(arguments)):
         text = piece if isinstance(piece, str) else _format_argument(run, piece, next(remaining))
+        # Each piece is charged as 32 more characters than it has, so that even an empty one has a cost.
         run.charge_string(32 + len(text))
         parts.append(text)
     return "".join(parts)
@@ -158,4 +160,6 @@ def _format_element(run: EvalRun, value: Any) -> str:
     return _format_as_string(run, value)
 
 
+# The CEL functions that this module defines. `method` takes the name, the types of the receiver and the
+# arguments, the result's type, the implementation, and a function that computes the CEL cost of a call.
 OVERLOADS: Final = (method("format", (STRING, list_of(DYN)), STRING, _format, first_argument_scan_cost),)

@@ -4,6 +4,10 @@ The autoscaling controller calls the pure function `plan`. Each metric makes a *
 replicas (`replica_calculator`), and the highest proposal is then limited by spec.behavior (`behavior`).
 A metric is *awaited* while it has no measurements yet, which is normal for a short time and is not reported
 as a failure. A pod is *serving* while it is running and ready.
+
+`AutoscalerObserved` is the input: the autoscaler, its target's scale and pods, the measurements and the time.
+`AutoscalerReport` collects the new status and the warning events. Its `set` sets a condition, to "True" if
+`holds`. A metric's *source* is the field that its type selects, such as a ResourceMetricSource.
 """
 
 from dataclasses import replace
@@ -36,8 +40,8 @@ from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.selectors import parse_label_selector, selector_from
 from orchestra.pb import autoscaling_v2 as v2
 
-# How long a metric may be awaited. New pods and a new leader get their first usable measurements within this
-# time.
+# How long a metric may be awaited. The first usable measurements arrive within this time after a pod has
+# started, or after the controllers have moved to another control plane server.
 _AWAIT_MAX_NS: Final = 45 * NS_PER_SECOND
 # The time until the next decision while a metric is awaited, or while a scale-up is being limited.
 _URGENT_SECONDS: Final = 2
@@ -78,6 +82,7 @@ def plan(observed: AutoscalerObserved, history: AutoscalerHistory) -> Autoscaler
     # Removes the condition with this reason, which an earlier decision may have set.
     report.drop(_DISABLED)
     serving = (pod.metadata.uid for pod in observed.pods if pod.status.phase == "Running" and is_ready(pod))
+    # The history records since when each pod has been serving.
     history = history.with_serving(serving, observed.now_ns)
     if current > spec.maxReplicas:
         return AutoscalerPlan(
@@ -111,6 +116,7 @@ def _selector_fault(
     """Returns the texts of a condition and a warning if the selector is missing, invalid or ambiguous."""
     text = observed.scale.status.selector
     try:
+        # An empty selector matches everything.
         if parse_label_selector(text).everything:
             why = ("InvalidSelector", "the HPA target's scale is missing a selector")
             return why, ("SelectorRequired", "selector is required")
@@ -227,6 +233,7 @@ def _report_failures(
 def _describe_metric(metric: v2.MetricSpec) -> str:
     """Returns the description of a metric for conditions and events."""
     source = source_of(metric)
+    # The nodes' agents measure the types Resource and ContainerResource. Metrics adapters provide the others.
     if is_from_agents(metric):
         if source.target.HasField("averageValue"):
             return f"{source.name} resource"
