@@ -34,10 +34,11 @@ class AgentSettings:
     # The value of --join, with which the node requests its certificate: a token, and the public key of the
     # cluster's certificate authority.
     join: JoinString | None = None
-    # Whether a node without `join` requests its certificate from masters on this machine before it registers.
+    # Whether a node without `join` requests its certificate without a token. It does so only if all `masters`
+    # are loopback addresses.
     joins_locally: bool = False
-    # The ports that the agent assigns to pods on the node's network. It has to be outside the kernel's
-    # ephemeral range.
+    # The range from which the agent picks free ports for containers that share the node's network. It has to
+    # be outside the kernel's ephemeral range.
     port_range: tuple[int, int] = PORT_RANGE_DEFAULT
     # Whether SIGTERM and SIGINT stop the pods too. Otherwise the pods keep running, and the next agent with
     # this data directory takes them over.

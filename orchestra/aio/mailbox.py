@@ -1,6 +1,6 @@
 """A bounded asyncio queue that can be closed, which `asyncio.Queue` cannot before Python 3.13.
 
-Each `Actor` receives its messages through such a mailbox.
+Each `Actor` (an object whose task handles messages one at a time, see `actor.py`) has such a mailbox.
 """
 
 import asyncio

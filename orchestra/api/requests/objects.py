@@ -1,7 +1,8 @@
-"""The parts of list, watch and delete requests that a master's APIs share.
+"""The parts of list, watch and delete requests that a master's REST and gRPC APIs share.
 
 This module parses selectors and resource versions, limits the size of pages and the number of watches, and
 keeps callers from reading old revisions or deleted objects that their roles do not cover.
+`CALLER` is a context variable with the current request's caller, whose `may` asks the authorizer.
 """
 
 import asyncio
@@ -37,6 +38,7 @@ def parse_selectors(kind: Kind, labels: str, fields: str) -> tuple[Selector | No
     label_selector = parse_label_selector(labels) if labels else None
     if not fields:
         return label_selector, None
+    # The field names are checked against the protobuf class of a built-in kind.
     message = cast(Any, kind.message if kind.is_built_in else None)
     return label_selector, parse_field_selector(fields, message)
 
@@ -97,8 +99,8 @@ async def list_bounded_page(
 ) -> EncodedPage:
     """Lists one page that fits into a response of `bytes_max`. A `limit` of 0 asks for the default size.
 
-    `convert` turns stored objects into the items of the response, which may be larger. `selection` is passed
-    to `ObjectStore.list_encoded`. Raises: BadRequest, and the errors of that method.
+    `convert` turns serialized objects from the store into the items of the response, which may be larger.
+    `selection` is passed to `ObjectStore.list_encoded`. Raises: BadRequest, and the errors of that method.
     """
     if limit < 0:
         raise BadRequest(f"limit must not be negative: {limit}")
@@ -121,11 +123,13 @@ async def _items_that_fit(items: Sequence[bytes], bytes_max: int) -> list[bytes]
     fitting: list[bytes] = []
     size = 0
     for item in items:
+        # The overhead is the tags and lengths that protobuf adds to each item.
         size += len(item) + ITEM_OVERHEAD_BYTES
         if size > bytes_max and fitting:
             break
         fitting.append(item)
         if not len(fitting) % 64:
+            # Let other tasks run if long responses have used up their share of this event loop iteration.
             await yield_if_due(for_response=True)
     return fitting
 
@@ -174,6 +178,7 @@ class Watches:
             )
         watch = self._objects.watch(kind, namespace, **selection)
         kinds = self._objects.kinds
+        # The parsed CustomResourceDefinition, or None for a built-in kind. A change replaces this object.
         defined = kinds.definition(kind)
 
         def end_if_changed(changed: Kind) -> None:

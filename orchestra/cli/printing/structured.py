@@ -1,6 +1,6 @@
 """Converts objects to their JSON form, and formats data for `-o json` and `-o yaml`.
 
-A ParsedObject is a custom object. All other objects are protobuf messages.
+A ParsedObject is an instance of a CustomResourceDefinition. All other objects are protobuf messages.
 """
 
 import json

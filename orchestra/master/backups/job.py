@@ -1,8 +1,8 @@
 """Runs the last steps of a scheduled backup in a child process: storing it, and restoring it as a test.
 
-The trial restore takes as much memory as the store, and a mounted folder can hang. Neither may affect the
-master. `scheduled.py` calls `run_in_child`. The child's program is `worker.py`; it reads the pickled job from
-stdin, and writes the pickled outcome to stdout.
+The trial restore loads all of the cluster's objects into memory, and the backup folder may be on a network
+mount that hangs. Neither may affect the master. `scheduled.py` calls `run_in_child`. The child's program is
+`worker.py`; it reads the pickled job from stdin, and writes the pickled outcome to stdout.
 """
 
 import asyncio

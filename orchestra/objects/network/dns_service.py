@@ -1,7 +1,7 @@
 """Defines the Service kube-system/kube-dns, through which programs find the cluster's DNS, as with kubeadm.
 
-A controller on the leading master creates the Service. It has no selector and no endpoints: every node's
-agent runs a DNS server, and redirects the Service's cluster IP to that local server.
+One of the control plane's controllers creates the Service. It has no selector and no endpoints: every node's
+agent (Orchestra's kubelet) runs a DNS server, and redirects the Service's cluster IP to that local server.
 """
 
 from typing import Final
@@ -18,7 +18,7 @@ _LABELS: Final = {
 
 
 def dns_service(version: int, address: str) -> core.Service:
-    """Builds the Service for IP version 4 or 6. If `address` is "", the store allocates a cluster IP."""
+    """Builds the Service for IP version 4 or 6. With an `address` of "", it gets an IP when it is created."""
     service = core.Service(spec=core.ServiceSpec(clusterIP=address, ipFamilies=[f"IPv{version}"]))
     service.metadata.namespace, service.metadata.name = DNS_SERVICE
     service.metadata.labels.update(_LABELS)

@@ -86,6 +86,7 @@ class StopProbes:
 class SetTimer:
     """Send TimerFired after a delay. This replaces an earlier timer with the same purpose and container."""
 
+    # The timer's purpose, such as a restart back-off or the termination grace period.
     timer: Timer
     # "" and 0 for a timer of the pod.
     container: str
@@ -95,7 +96,7 @@ class SetTimer:
 
 @dataclass(frozen=True, slots=True)
 class AwaitDrain:
-    """A marker that needs no action: the deleted pod now waits until no node routes connections to it."""
+    """The deleted pod now waits until no node routes connections to it. The worker does nothing for this."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +120,7 @@ class ReportStatus:
 
 @dataclass(frozen=True, slots=True)
 class RemovePod:
-    """The pod was deleted and its sandbox is gone: remove its files, its checkpoint and its worker."""
+    """The pod was deleted and its sandbox is gone: remove its files, its saved state and its worker."""
 
 
 Instruction: TypeAlias = (

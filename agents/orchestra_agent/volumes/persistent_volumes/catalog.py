@@ -4,7 +4,10 @@ The master sends the objects that concern this node, in batches of updates (`wir
 a volume, `provisioner.py` and `known_volumes.py` subscribe to changes.
 
 The masters' store can go back in time, when it is restored from a backup. So the node also remembers the
-newest version that it has seen of each of its volumes, and does not act on an older one.
+newest version that it has seen of each of its volumes, and does not act on an older one. That version
+(`version_of`) is a count of the volume's changes in an annotation, and not its resourceVersion.
+
+A "volume copy" reads a local volume's data, to back it up, replicate it, or move it to another node.
 """
 
 import asyncio
@@ -154,7 +157,8 @@ class VolumeCatalog:
     def users(self, volume: str) -> set[str]:
         """Returns the uids of the pods that may have the volume open.
 
-        While a volume has the annotation `volumes.HOLD`, as during a move, no pod is added to this set.
+        No pod is added while the volume has the annotation orchestra.dev/hold, which keeps new pods from
+        starting with it, for example while it moves to another node.
         """
         return {uid for uid, used in self._used.items() if volume in used}
 

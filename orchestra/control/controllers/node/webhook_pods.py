@@ -1,8 +1,8 @@
 """Finds the pods that serve an admission webhook which has to admit these same pods.
 
 If such a webhook fails closed and all its pods are deleted, no replacement can ever be created. So the taint
-eviction controller keeps the last of them on a lost node. The API's checks of extension servers
-(`api.requests.extension_checks`) use this module to recognize such a webhook.
+eviction controller keeps the last of them on a lost (unreachable) node. The health checks of webhooks in
+`api.requests.extension_checks` also use this module, to recognize such a webhook.
 """
 
 from collections.abc import Container, Mapping, Sequence
@@ -29,7 +29,8 @@ async def self_admitted_pods(objects: ObjectStore, hook: Hook) -> Sequence[core.
     """
     pod_resource = Resource(POD)
     reference = hook.spec.clientConfig.service
-    # `matches_form` compares a rule's API groups, versions and scope with those of pods.
+    # `matches_form` compares a rule's API groups, versions and scope with those of pods. `matches_operation`
+    # compares its operations and resources, and the "" means no subresource.
     is_for_pods = any(
         rule.matches_form(pod_resource) and rule.matches_operation("CREATE", POD.plural, "")
         for rule in hook.rules
@@ -38,6 +39,7 @@ async def self_admitted_pods(objects: ObjectStore, hook: Hook) -> Sequence[core.
         return None
     with suppress(NotFound):
         namespace = await objects.get(NAMESPACE, "", reference.namespace)
+        # `hook.selectors` has the webhook's namespaceSelector (`namespaces`) and objectSelector (`objects`).
         if not hook.selectors.namespaces.matches(namespace.metadata.labels):
             return None
         service = await objects.get(SERVICE, reference.namespace, reference.name)
@@ -64,7 +66,8 @@ async def irreplaceable_pod_uids(
     """
     namespaces = {pod.metadata.namespace for pod in pods}
     uids = set[str]()
-    # The index of all admission webhooks is built once for each state of the webhook configurations.
+    # `review_dispatcher` runs admission for the store's writes, and caches the webhook configurations.
+    # `memoized` builds the index of all webhooks only once for each state of those configurations.
     configurations = await objects.review_dispatcher.configurations.refresh()
     for hook in configurations.memoized(WebhookIndex).all:
         if hook.spec.clientConfig.service.namespace in namespaces and not hook.spec.matchConditions:

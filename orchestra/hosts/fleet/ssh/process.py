@@ -1,5 +1,6 @@
-"""Runs one `ssh` subprocess for `orchestra fleet`, and buffers its output up to a limit.
+"""Runs one `ssh` subprocess, and buffers its output up to a limit.
 
+It is part of `orchestra fleet`, the command that installs and upgrades Orchestra on hosts over SSH.
 `shell.py` uses it both for a host's shared connection (OpenSSH's ControlMaster) and for each command.
 """
 

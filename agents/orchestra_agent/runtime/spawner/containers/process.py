@@ -52,11 +52,13 @@ class SpawnedProcess(Serializable):
     def __init__(
         self, name: str, pod: str, pid: int, tag: int, status_fd: int, config: ProcessConfig
     ) -> None:
-        # POD/CONTAINER/RUN for a container. For a command, its container's id, "#" and the request's id.
+        # POD/CONTAINER/RUN for a container, where RUN counts its starts. For a command, its container's id,
+        # "#" and the request's id.
         self.id = name
         self.pod = pod
         self.pid = pid
-        # Identifies all processes of the container, including its commands (see `process_tags`).
+        # A number that all processes of the container inherit, including its commands. `process_tags` finds
+        # them by it, even without cgroups.
         self.tag = tag
         # Whether the container has a PID namespace of its own.
         self.has_pid_namespace = False
@@ -76,8 +78,8 @@ class SpawnedProcess(Serializable):
         self.failure: ErrorDetails | None = None
         # The id of the agent's request, for the reply.
         self.request_id = config["id"]
-        # Commands in the container get the same environment, directory and privileges. If an older spawner
-        # has started the container, `security` may lack keys.
+        # Commands in the container get the same environment, directory, and user and privileges (`security`).
+        # If an older spawner has started the container, `security` may lack keys.
         self.environment = config["env"]
         self.working_directory = config["cwd"] or "/"
         self.security = config["security"]
@@ -110,7 +112,8 @@ class SpawnedProcess(Serializable):
         self.stop_signal = 0
         # For PID 1: whether a handler has received the stop signal.
         self.has_handled_stop = False
-        # For PID 1: whether the spawner has killed it because the kernel dropped the stop signal.
+        # For PID 1: whether the spawner has killed it because the kernel dropped the stop signal. The
+        # kernel does that if a PID 1 has no handler for the signal.
         self.killed_for_stop = False
         # Whether the spawner has killed the whole container, for any reason.
         self.killed = False
@@ -118,6 +121,7 @@ class SpawnedProcess(Serializable):
 
     @classmethod
     def empty(cls) -> Self:
+        """Returns a record with default values, into which a handed-over state can be loaded."""
         return cls("", "", 0, 0, -1, {**defaults.blank_config(), "id": 0})
 
     @property
@@ -177,6 +181,7 @@ class SpawnedProcess(Serializable):
                 try:
                     failure: ErrorDetails = json.loads(self.status_text)
                 except ValueError:
+                    # `stage` names the step of the start that has failed.
                     return {"stage": "prepare", "errno": 0, "error": self.status_text}
                 return failure
         return None
@@ -191,7 +196,10 @@ class SpawnedProcess(Serializable):
         ]
 
     def attach(self) -> list[int]:
-        """Returns a new descriptor of the container's stdin, if it has one. Starts to log partial lines."""
+        """Returns a new descriptor of the container's stdin, if it has one.
+
+        From now on, output is logged without waiting for the end of its line, so that the user sees prompts.
+        """
         for capture in self.captures:
             capture.write_partial_lines()
         return [os.dup(self.stdin_fd)] if self.stdin_fd >= 0 else []
@@ -233,6 +241,7 @@ class SpawnedProcess(Serializable):
 
     def has_children_to_end(self) -> bool:
         """Whether a reaped command still has processes to wait for. After a timeout, it also kills them."""
+        # `signal_session` signals the command's process session, and returns whether it had any processes.
         if self.timed_out:
             return process_tags.signal_session(self.pid, self.tag, signal.SIGKILL)
         if self.interactive and self.deadline:
