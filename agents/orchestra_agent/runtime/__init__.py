@@ -4,5 +4,6 @@ Start reading at `contract`, which defines the interface `Runtime`. `local` impl
 spawner, a separate process that is the parent of every container (see the package `spawner`). `launcher`
 starts that process, and `client` and `connection` carry the requests.
 
-Restart policies, probes and status reports are not part of this package: each pod's worker handles them.
+Restart policies, probes and status reports are not part of this package. The agent has a task for each pod
+that handles them (`pods/worker.py`).
 """

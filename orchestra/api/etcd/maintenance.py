@@ -1,4 +1,8 @@
-"""etcd's Maintenance service: alarms, status, hashes, snapshots and moving the leader."""
+"""etcd's Maintenance service: alarms, status, hashes, snapshots and moving the leader.
+
+Orchestra's built-in store serves it, for etcd's clients. The `Backend` is this master's member of the Raft
+group. The store's `machine` is its Raft state machine, which holds the keys, their history and the alarms.
+"""
 
 from hashlib import sha256
 from typing import Final, Protocol
@@ -39,7 +43,10 @@ class _Digest(Protocol):
 
 
 class MaintenanceService:
-    """Implements the Maintenance service. Its methods raise EtcdError, MembershipRefused and store errors."""
+    """Implements the Maintenance service.
+
+    Its methods raise EtcdError, the store's errors, and MembershipRefused if the Raft group refuses a change.
+    """
 
     def __init__(self, backend: Backend, headers: HeaderFactory) -> None:
         self._backend = backend
@@ -51,11 +58,14 @@ class MaintenanceService:
             raise EtcdError(NO_SUCH_ALARM)
         alarm = AlarmMember(request.memberID, AlarmType(request.alarm))
         if request.action == pb.AlarmRequest.GET:
+            # Wait until this member has applied all acknowledged writes, and then list the active alarms of
+            # the requested type.
             await self._store.read_barrier()
             alarms = self._store.machine.alarms.raised(alarm.alarm)
         elif request.alarm == pb.NONE:
             alarms = []
         elif request.action == pb.AlarmRequest.ACTIVATE:
+            # The result has the alarms that the command has raised or cleared.
             alarms = list((await self._store.alarm(AlarmActivate(alarm))).alarms)
         else:
             alarms = list((await self._store.alarm(AlarmDeactivate(alarm))).alarms)
@@ -102,9 +112,9 @@ class MaintenanceService:
 
     async def _compute_hash(self, revision: int) -> KeyspaceHash:
         """Hashes the key-value store up to a revision. Revision 0 stands for the newest."""
-        # The store's Raft state machine, which holds the keys and their history in memory.
         machine = self._store.machine
         is_long = len(machine) + len(machine.history) > _HASH_IN_LOOP_MAX
+        # `prepare_hash` captures the current state, and returns a function that may hash it in any thread.
         return await compute_in_thread_if(is_long, prepare_hash(machine, revision), "hash")
 
     async def snapshot(self, request: pb.SnapshotRequest, context: Context) -> None:

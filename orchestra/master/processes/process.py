@@ -1,7 +1,10 @@
 """Starts, monitors and stops one child process of a master that runs as several processes.
 
-This code runs in the parent (`parent.py`); the child's program is `child.py`. The two talk over a link
-(`link.py`). The parent calls the child once in each exchange interval (EXCHANGE_SECONDS), as a heartbeat.
+A child runs either an API server, or the scheduler and the controllers. This code runs in the parent
+(`parent.py`); the child's program is `child.py`. The two talk over a "link", a socket for calls in both
+directions (`link.py`). Once in each exchange interval (EXCHANGE_SECONDS) the parent calls the child to
+exchange shared state, such as how much of their limits the API's clients have used (`Charges`). That call is
+also the heartbeat.
 """
 
 import asyncio
@@ -122,4 +125,5 @@ async def run_child(name: str, link: ProcessLink, revision_descriptor: int) -> A
         try:
             yield process
         finally:
+            # The child is stopped completely even if this task is cancelled meanwhile.
             await run_to_completion(process.stop())

@@ -91,6 +91,7 @@ class Field:
     always_written: bool
 
     # The rest are the field's `(k8s)` options.
+    # Kubernetes' OpenAPI schema requires the field.
     required: bool
     # The sub-message's fields appear directly in the parent's JSON, as those of an embedded Go struct do.
     inline: bool
@@ -178,7 +179,8 @@ def _add_fields(descriptor: Descriptor, schema: Schema) -> None:
             schema.by_name[field.name] = field
 
 
-# Creation has two steps, so that the schema of a recursive message type can refer to itself.
+# The cache of schemas. It first creates a missing schema empty and then adds its fields, so that the schema
+# of a recursive message type can refer to itself.
 _schemas = RecursiveMemo(_new_schema, _add_fields)
 
 
@@ -199,6 +201,8 @@ def _field(descriptor: Any) -> Field:
         inline_path=(),
         schema=schema_of(value.message_type) if shape is Shape.OBJECT else None,
         enum=value.enum_type,
+        # The options `always` and `omitted` override the rule that required fields and plain messages are
+        # written even when they are unset, and other fields are not.
         always_written=options.always or ((options.required or plain_message) and not options.omitted),
         required=options.required,
         inline=options.inline,

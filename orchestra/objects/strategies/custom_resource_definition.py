@@ -4,7 +4,9 @@ A CustomResourceDefinition adds a kind to the API, with its names, versions and 
 `strategy.py` documents each attribute and hook of a strategy.
 
 `errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
-Syntax checks return an error message, or None if the text is valid.
+Syntax checks, such as those in `names`, return an error message, or None if the text is valid. The functions
+`check_*` that take a single value add its error to `errors`, and return whether it is valid. `with_paths`
+yields each item of a list after its field path.
 """
 
 import re
@@ -50,8 +52,10 @@ class CustomResourceDefinitionStrategy(Strategy[Definition]):
     """The strategy for CustomResourceDefinitions."""
 
     update_requires_resource_version = True
+    # A write of the status subresource changes no metadata.
     metadata_writable_via_status = ()
-    # Allow more JSON values than in other kinds: schemas are stored as text, so each value costs little.
+    # An object may contain more JSON values than one of another kind: schemas are stored as text, so each
+    # value costs little.
     values_max = DOCUMENT_VALUES_MAX
     columns = ("NAME", "CREATED AT")
     docs = DEFINITION_DOCS
@@ -63,6 +67,7 @@ class CustomResourceDefinitionStrategy(Strategy[Definition]):
             set_if_empty(spec.names, "listKind", f"{spec.names.kind}List")
         if not spec.HasField("conversion"):
             spec.conversion.strategy = "None"
+        # The port of the conversion webhook's Service defaults to 443.
         set_client_defaults(spec.conversion.webhook.clientConfig)
 
     def prepare_create(self, obj: Definition, now_ns: int) -> None:
@@ -85,6 +90,7 @@ class CustomResourceDefinitionStrategy(Strategy[Definition]):
         # This finalizer keeps the definition until all of its custom objects are deleted.
         if CLEANUP_FINALIZER not in metadata.finalizers:
             metadata.finalizers.append(CLEANUP_FINALIZER)
+        # DELETION_PENDING is the condition Terminating.
         set_condition(obj, DELETION_PENDING, ns_of(metadata.deletionTimestamp))
 
     def validate(self, errors: FieldErrors, obj: Definition) -> None:

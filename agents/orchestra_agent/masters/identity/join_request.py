@@ -55,6 +55,7 @@ def _join(arguments: JoinArguments) -> None:
         from orchestra.security.pki.certificates import pinned_authority
 
         join = parse_join_string(arguments.join_string)
+        # Every master's certificate has this DNS name, which is verified instead of the master's address.
         tls = Tls(pinned_authority(join.pin), server_name=CLUSTER_TLS_NAME)
         metadata.append((AUTHORIZATION, f"Bearer {join.token}"))
     request = pb.JoinRequest(name=arguments.name, public_key=_public_key(files))
@@ -62,15 +63,18 @@ def _join(arguments: JoinArguments) -> None:
     try:
         answer, _ = channel.unary(_JOIN_METHOD, request.SerializeToString(), tuple(metadata))
     finally:
-        # Check which user owns the server's socket. This happens after the call, whatever its result, because
-        # only then has the master certainly accepted the connection. Until then the socket's inode is 0.
+        # With `only_own_master`, the master must run on this machine, as root or as the agent's user. The
+        # socket's owner is checked after the call, whatever its result, because only then has the master
+        # certainly accepted the connection. Until then the socket's inode is 0.
         owner = peer_socket_owner(*channel.socket_addresses) if arguments.only_own_master else None
         channel.close()
         if arguments.only_own_master and (
             owner is None or not owner.inode or owner.uid not in (0, os.geteuid())
         ):
             raise BlockingCallError("another user's program, or none, answers there")
-    # `next_key` is the key that has just been certified. It now becomes the node's key.
+    # `next_key` is the key that has just been certified. It now becomes the node's key. The file `state`
+    # holds the JoinState. Its `joined_by` is the token's id, or else the masters' addresses. If that value
+    # changes later, the node joins again.
     files.state.unlink(missing_ok=True)
     files.write(files.key, files.next_key.read_bytes())
     files.save(
@@ -82,13 +86,14 @@ def _join(arguments: JoinArguments) -> None:
 
 def main() -> JoinExitCode:
     """Joins as standard input specifies, prints the reason for a failure, and returns the exit code."""
-    # A master trusts local processes of its own user, unless they are tagged as relays for other programs.
-    # This process has inherited that tag from the agent, and removes it.
+    # A master trusts local processes of its own user. The agent is tagged as an exception, because it relays
+    # other programs' connections. This process has inherited that tag from the agent, and removes it.
     tag_as_relay(False)
     try:
         _join(JoinArguments(*json.load(sys.stdin)))
     except BlockingCallError as error:
-        # There is advice only for TLS failures, which a retry does not fix.
+        # `advice` turns the text of a TLS failure, which a retry does not fix, into a remedy for the user.
+        # It has none for other errors.
         advice = causes.advice(str(error))
         print(advice or error)
         return JoinExitCode.REFUSED if advice else _EXIT_CODES.get(error.code, JoinExitCode.RETRY_LATER)
