@@ -1,7 +1,7 @@
 """Handles HTTP/2's control frames: SETTINGS, WINDOW_UPDATE, PING, GOAWAY, PRIORITY and PUSH_PROMISE.
 
 `Http2Connection` parses the input, and passes these frames here. Most of them cost the peer nothing to send,
-so they are charged to an `OverheadLimiter`, which closes a connection that floods this side.
+so each adds FRAME_COST to an `OverheadLimiter`, a leaky bucket whose overflow closes the connection.
 """
 
 import struct
@@ -26,8 +26,10 @@ class ControlFrames:
     """Validates and answers one connection's control frames, and applies them to its `Sender`.
 
     `client` is whether this side is the client. With `may_stall`, it announces through Orchestra's own
-    setting MAY_STALL that it may be too busy to answer pings. Each entry of `sender.events` is (kind, stream,
-    value, whether the stream has ended); see `stream.py`.
+    setting MAY_STALL that it may be too busy to answer pings, so that the server tolerates that.
+
+    `sender` has the open streams, the flow-control windows and the bytes to write (`output`). Each entry of
+    `sender.events` is (kind, stream, value, whether the stream has ended); see `stream.py`.
     """
 
     def __init__(
@@ -108,6 +110,7 @@ class ControlFrames:
         self._overhead.charge(FRAME_COST)
         if setting == frames.HEADER_TABLE_SIZE:
             if value < frames.HEADER_TABLE_BYTES_DEFAULT:
+                # Our HPACK encoder never uses the dynamic table, but must confirm that it has shrunk.
                 self._sender.disable_header_table()
         elif setting == frames.ENABLE_PUSH:
             if value > (0 if self._client else 1):
@@ -172,11 +175,12 @@ class ControlFrames:
 
         If a ping is already being delayed, both are acknowledged at once.
         """
+        # The connection stores the current time there before it parses input.
         now = self._overhead.now
-        holds = now < self._delays_pings_until and not self._delayed_ping
+        should_delay = now < self._delays_pings_until and not self._delayed_ping
         self.answer_ping(now)
         self._delayed_ping = payload
-        if holds:
+        if should_delay:
             self._sender.events.append((PING_DELAYED, None, self._ping_delay_seconds, False))
         else:
             self.answer_ping(now)
@@ -216,6 +220,7 @@ class ControlFrames:
             raise ConnectionFailure(ErrorCode.FRAME_SIZE_ERROR, "a GOAWAY frame has the wrong size")
         # The cost grows with the number of streams, because the handler of the event visits all of them.
         self._overhead.charge(FRAME_COST + len(self._sender.streams) // 8)
+        # From now on, this side may open no new streams.
         self._sender.going_away = True
         last = int.from_bytes(payload[:4], "big") & frames.STREAM_ID_MAX
         reason = payload[8 : 8 + _REASON_BYTES_MAX].decode("utf-8", "replace")

@@ -39,6 +39,7 @@ def add_insight(routes: Routes, insight: Insight) -> None:
     """Adds the paths. Every user may request them: the service returns only what that user may read."""
 
     async def why(call: RestCall) -> HttpResponse:
+        # A `Ref` names an object by its group, kind, namespace and name.
         return await _reply(await insight.Why(fill_request(pb.Ref(), call.query)))
 
     async def why_url(call: RestCall) -> HttpResponse:
@@ -54,11 +55,14 @@ def add_insight(routes: Routes, insight: Insight) -> None:
             try:
                 async with aclosing(insight.Overview(request)) as updates:
                     async for update in updates:
+                        # Each update is a serialized `OverviewUpdate`. Calls with the same queue name
+                        # ("encoding") take turns, so that they do not occupy all threads.
                         is_large = len(update) > _LARGE_BYTES
                         await send(
                             [await compute_in_thread_if(is_large, partial(_update_line, update), "encoding")]
                         )
             except ApiError as error:
+                # Until the response's headers have been sent, the error can be an ordinary HTTP error.
                 if not call.request.has_begun:
                     raise
                 status = formats.typed_json(formats.STATUS, failure_status(error).SerializeToString())
@@ -70,6 +74,7 @@ def add_insight(routes: Routes, insight: Insight) -> None:
             await call.request.write(b"".join(lines), WRITE_TIMEOUT_SECONDS)
 
         if is_websocket(call.request):
+            # The default `ResponseFormat` is JSON.
             await over_websocket(call.request, formats.ResponseFormat(), run)
         else:
             await run(write)

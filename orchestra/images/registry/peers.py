@@ -1,7 +1,7 @@
 """Copies the blobs and manifests ("pieces") of the built-in image registry between masters.
 
 `pieces.py` uses this client. It calls the other masters at the path /v2/_pieces/, which cannot collide with a
-repository's name. Its requests need no token scope, so they pass "" for it.
+repository's name. The argument "" of its requests is the scope of a registry bearer token: they need none.
 """
 
 import asyncio

@@ -1,7 +1,8 @@
 """The built-in image registry as a component of a master. `master/run.py` creates and starts it.
 
-It answers the HTTP requests below /v2, and runs two background tasks. One fetches each blob and manifest
-("piece") that has a record in the store but is missing on this master's disk. The other collects garbage.
+It answers the HTTP requests below /v2, and runs two background tasks. Each blob and manifest ("piece") has a
+record with its metadata in the replicated key-value store, while its content is a file on the masters' disks.
+One task fetches from other masters each piece that is missing on this disk. The other collects garbage.
 """
 
 import asyncio
@@ -39,8 +40,9 @@ _RETRY_BACKOFF_MS: Final = (200, 60_000)
 class RegistryService:
     """Holds the parts of a master's registry together, and runs its replication and garbage collection.
 
-    `gate` is the master's access control. `hosts` are the names by which local callers may address the
-    master. `unavailable_reason` returns why the master cannot serve now, or "".
+    `gate` is the master's access control, and `gate.keys` has its keys for TLS and for decrypting the store.
+    `masters` provides the addresses of all masters. `hosts` are the host names by which a caller without TLS
+    may address this master. `unavailable_reason` returns why the master cannot serve now, or "".
     """
 
     def __init__(
@@ -83,7 +85,7 @@ class RegistryService:
     async def _follow(self) -> None:
         """Watches the records, and fetches every missing piece. After a failure it checks all again."""
         backoff = Backoff(*_RETRY_BACKOFF_MS)
-        # The plain key-value store below the records' wrapper.
+        # The plain key-value store, which the wrapper `records.store` calls with deadlines.
         store = self.records.store.unguarded
         while True:
             try:

@@ -1,4 +1,4 @@
-"""Rules of Kubernetes for writes that Orchestra 0.4.0 did not have.
+"""Kubernetes' rules for writes that Orchestra added after its release 0.4.0, and so does not always enforce.
 
 They apply only to strict writes, which are those that come through the REST API. Writes through our gRPC API
 keep the earlier behaviour, on which existing programs rely. The object store and the REST API call these

@@ -1,8 +1,9 @@
 """The faults that a network path between two nodes can have, and their text in the node condition PodNetwork.
 
-Each agent probes its paths to other nodes, and writes the faults into its node's condition. `orchestra
-doctor` parses the messages of all nodes to combine their views, so changing a sentence breaks mixed-version
-clusters.
+Each node's agent sends probe packets to other nodes, and writes the faults that it finds into Orchestra's own
+node condition PodNetwork. `orchestra doctor` parses the messages of all nodes to combine their views, so
+changing a sentence breaks mixed-version clusters. The "tunnel" is VXLAN, which can carry the pods' packets
+between nodes.
 """
 
 import re

@@ -32,14 +32,16 @@ _RULES_SKIPPED = Violation(
 
 
 class CustomSchema:
-    """A version's openAPIV3Schema. It is compiled at first use, and keeps no reference to the message.
+    """A version's openAPIV3Schema. It is compiled at first use.
+
+    `props` is the schema as the protobuf message JSONSchemaProps, to which no reference is kept.
 
     An object is a dict of plain JSON values, at most 64 levels deep. Its top-level apiVersion, kind and
     metadata are never changed, so callers may omit them. Only `validate` needs them, because a schema and its
     rules may restrict apiVersion, kind, metadata.name and metadata.generateName.
 
-    The helpers take the path of a value as (the parent's path, the last key), and None for the root. ABSENT
-    stands for a missing old value.
+    `Pruner`, `Validator` and `RuleRunner` take the path of a value as (the parent's path, the last key), and
+    None for the root. ABSENT stands for a missing old value.
     """
 
     __slots__ = ("_state",)
@@ -84,6 +86,7 @@ class CustomSchema:
             raise TooLarge(
                 f"the defaults of the schema add more than {ADDED_MAX} values to the object"
             ) from None
+        # The weight is roughly the number of JSON values.
         return defaulter.added_weight > 0
 
     def normalize_stored(self, obj: dict[str, Any]) -> None:
@@ -113,6 +116,7 @@ class CustomSchema:
         try:
             violations = validation.check_schema()
             if self.root.has_rules:
+                # Rules rely on the schema's types and size limits, so they do not run if those are violated.
                 is_blocked = any(violation.reason in RULE_BLOCKING_REASONS for violation in violations)
                 violations += [_RULES_SKIPPED] if is_blocked else validation.check_rules(warnings)
         except TooManySteps:
@@ -136,6 +140,8 @@ class _Validation:
     def check_schema(self) -> list[Violation]:
         """Checks everything except the CEL rules. Only an invalid object is compared with the old one."""
         validator = self._run_validator(self._obj, ABSENT)
+        # `embedded_errors` are those in the apiVersion, kind and metadata of embedded resources, and
+        # `duplicates` are repeated items in lists of the type set or map.
         if not (validator.faults or validator.embedded_errors or validator.duplicates):
             return []
         if self._old is not ABSENT and validator.faults:

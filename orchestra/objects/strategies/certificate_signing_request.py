@@ -118,6 +118,7 @@ def _escape_control_characters(texts: Iterable[str]) -> list[str]:
 class Approval(Subresource[Request]):
     """The subresource `approval`, through which an approver writes the request's conditions."""
 
+    # As in Kubernetes, a write can also change the labels, annotations, finalizers and owner references.
     writable_metadata = CLIENT_METADATA_FIELDS
 
     def copy(self, target: Request, source: Request) -> None:
@@ -186,6 +187,7 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
                 parse_certificate_request(spec.request)
         except ValueError as problem:
             errors.invalid("spec.request", f"{len(spec.request)} bytes", str(problem))
+        # `names.signer_name` checks the syntax of the name.
         errors.check_required(
             "spec.signerName", spec.signerName, names.signer_name, f"such as {CLIENT_SIGNER}"
         )

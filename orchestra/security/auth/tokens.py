@@ -22,6 +22,7 @@ TOKEN_RANDOM_BYTES: Final = 25
 # The environment variable for the join string. Unlike a flag, it does not appear in the process list.
 JOIN_VARIABLE: Final = "ORCHESTRA_JOIN"
 _PREFIX: Final = "orc1."
+# `lazy_pattern` is like `re.compile`, but compiles at the first use.
 _TOKEN: Final = lazy_pattern(r"([a-z2-7]{8})\.[a-z2-7]{32}")
 _JOIN: Final = lazy_pattern(
     rf"orc1\.(?P<token>{_TOKEN.pattern})\.(?P<pin>[a-z2-7]{{53}})(?:@(?P<masters>\S+))?"

@@ -1,4 +1,6 @@
-"""The agent's session with the leading master: one gRPC stream with updates coming in and reports going out.
+"""The agent's session with the leading master (the one that runs the controllers), over one gRPC stream.
+
+Updates come in, such as the pods that the node should run, and reports go out, such as those pods' statuses.
 
 Start reading at `master_session.py`, which reopens the stream whenever it ends. `stream.py` serves one
 stream. `master_choice.py` decides which master to connect to, `connections.py` opens the connections, and

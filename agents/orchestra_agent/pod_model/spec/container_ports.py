@@ -16,7 +16,7 @@ _SPARE_PORTS_FROM = 20_000
 
 
 def listening_ports(pod: core.Pod, address: str) -> dict[str, list[HostPort]]:
-    """Returns the ports on which each container listens, by container name.
+    """Returns the ports on which each container listens, by container name. `address` is the pod's IP.
 
     Normally that is the containerPort. But manifests written for pods that share the node's network must work
     here too. In those, two containers can declare the same port, and a container can set its PORT variable to
@@ -37,6 +37,7 @@ def listening_ports(pod: core.Pod, address: str) -> dict[str, list[HostPort]]:
         for port in container.ports:
             protocol = port.protocol or "TCP"
             name = container.name
+            # The hostPort if the container's `env` sets this port's variable to it, else the containerPort.
             number = port_if_set_in_env(container, port, port.hostPort) or port.containerPort
             if name not in runs_alone and owners.setdefault((protocol, number), name) != name:
                 number = next(spare)

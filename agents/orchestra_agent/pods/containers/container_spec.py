@@ -49,15 +49,19 @@ class StartContext:
     """The inputs for a container's start that do not come from its manifest."""
 
     settings: AgentSettings
+    # The node's properties from which environment variables are computed, such as its address.
     node: NodeFacts
     # `namespaces` if containers get Linux namespaces, or `host` if they are plain processes.
     isolation: str
+    # The pod's directory on the node, which has its volumes and logs.
     directory: PodDirectory
     # The path prefix through which the agent reaches the mount namespace of the runtime's process, or "".
     spawner_root: str = ""
+    # The Services, ConfigMaps, Secrets and files from which environment variables get their values.
     variable_sources: VariableSources = field(default_factory=VariableSources)
     # The directory with the token and other files of the pod's ServiceAccount, or None if it gets none.
     service_account_dir: Path | None = None
+    # The container's unpacked image (None if it has none), its layers, and the directories of image volumes.
     images: ContainerImages = field(default_factory=ContainerImages)
     # Why this node cannot run images, or "" if it can.
     why_no_images: str = ""
@@ -77,6 +81,7 @@ def _with_base_variables(pod: core.Pod, context: StartContext, security: Securit
     if image is None:
         return replace(context.node, base=base)
     base = image_settings.image_variables(image, base)
+    # `of_image` means that the root file system is an image, and not the node's files.
     if security.of_image and pod.spec.hostNetwork:
         base.setdefault("HOSTNAME", os.uname().nodename)
     return replace(context.node, base=base, kept_image_variables=image_settings.kept_variables(image, base))
@@ -87,19 +92,24 @@ def _root(pod: core.Pod, images: ContainerImages) -> Root:
     if images.image is not None and not is_pushed_folder(images.image):
         return Root("image", images.layers, images.image.config.volumes)
     if is_confined(pod) or is_ingress_proxy(pod):
-        # A pod under Pod Security, and the node's ingress proxy, see only the node's programs and libraries.
+        # A pod whose namespace enforces a Pod Security level, and the node's HTTP proxy for Ingresses, see
+        # only the node's programs and libraries.
         return Root("programs", images.layers, shown=visible_paths())
-    # With "live", the container sees the node's files read-only, instead of below a writable overlay.
+    # With "node", the container sees the node's files below a writable overlay. With "live", it sees them
+    # directly and read-only.
     return Root("live" if pod.metadata.annotations.get(NODE_FILES) == "live" else "node", images.layers)
 
 
 def _security(pod: core.Pod, container: core.Container, image_user: str, *, of_image: bool) -> Security:
     """Returns the container's user and privileges, within the limits of the agent's own user.
 
+    `image_user` is the image's USER, and `of_image` is whether the root file system is an image.
+
     If an unprivileged agent has a user namespace, an image can use all ids in it, as if the agent were root.
     A container on the node's files runs as the agent's user.
     """
     id_count = user_ids.agent_namespace.count
+    # `host_uid` is the agent's uid outside of its user namespace.
     user = 0 if of_image and id_count else user_ids.host_uid()
     security = security_of(pod, container, user, image_user, of_image=of_image)
     highest_id = max(security.user or 0, security.group or 0, *security.groups)
@@ -125,9 +135,11 @@ def container_spec(
     """Builds the runtime's description of one run, and creates the files and directories that it needs.
 
     name: the runtime's name of the run, `<pod uid>/<container>/<run>`.
-    ports: the container's ports, or None if it should get no HOST and PORT variables.
+    ports: the container's ports, or None if it should get no HOST and PORT variables, by which Orchestra
+        tells a program where to listen.
     target: the name of the run whose PID namespace an ephemeral container joins, or "".
-    Raises: EnvironmentFailure, SecurityFailure, VolumeFailure, NotKnownYet, OSError.
+    Raises: EnvironmentFailure, SecurityFailure, VolumeFailure, OSError, and NotKnownYet if the agent has yet
+        to receive the ConfigMaps or Secrets from a master.
     """
     can_mount = context.isolation == "namespaces"
     image = context.images.image
@@ -137,7 +149,8 @@ def container_spec(
     check_devices_and_seccomp(security, context.settings.data_dir)
     node = _with_base_variables(pod, context, security)
     if node.kept_image_variables and ports is not None and node.pod_address != node.address:
-        # An image's program in a pod with its own IP address may get a wildcard address as its HOST.
+        # An image's program in a pod with its own IP address gets the wildcard address as its HOST, so that
+        # it also listens on localhost. If its manifest mentions HOST, it gets the pod's address.
         variables = {"HOST": image_settings.listening_address(container, node.pod_address), **node.base}
         node = replace(node, base=variables, kept_image_variables=variables)
     # The environment is computed twice: subPathExpr needs it, and it includes the volumes' paths.
@@ -159,6 +172,7 @@ def container_spec(
     environment = environment_of(pod, container, node, ports, paths, context.variable_sources)
     run = int(name.rpartition("/")[2])
     message_path, message_mounts = make_message_file(container, context.directory, run, can_mount=can_mount)
+    # The variable tells the program where to write its termination message.
     environment.setdefault(TERMINATION_LOG_VARIABLE, message_path)
     # Kubernetes adds the token's mount when a pod is created, so an ephemeral container does not get it.
     ephemeral_names = (each.ephemeralContainerCommon.name for each in pod.spec.ephemeralContainers)
@@ -178,6 +192,7 @@ def container_spec(
     argv = image_settings.with_image_command(container, config, command_of(container, environment))
     if not argv:
         why = context.why_no_images or "its image has none either"
+        # The message that this node runs only pushed folders already has advice of its own.
         advice = "" if why == ONLY_PUSHED_FOLDERS_MESSAGE else ": set command"
         raise EnvironmentFailure(f"container {container.name} has no command, and {why}{advice}")
     default_directory = context.settings.working_directory if image is None else (config.working_dir or "/")
@@ -199,6 +214,7 @@ def container_spec(
         directory,
         str(context.directory.log(container.name, run)),
         (*mounts, *message_mounts) if can_mount else (),
+        # The directory for the containers' writable layers.
         str(context.directory.scratch),
         context.settings.log_bytes_max,
         context.settings.log_files_max,

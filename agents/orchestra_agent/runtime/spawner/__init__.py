@@ -13,19 +13,21 @@ import fails at once. Start reading at `protocol`, then `server.daemon`, `contai
 # The packages, each of which imports only those below it:
 #
 #     server          the event loop, the agent's requests, and the supervision of running containers
-#     containers      sandboxes, and the start of containers and commands
+#     containers      pod sandboxes, and the start of containers and commands
 #     filesystem      root file systems and volume mounts
 #     isolation       namespaces, users, capabilities and seccomp
 #     control_groups  cgroups: limits, usage and device access
 #     linux           system calls and /proc, also for the rest of the agent
 #
 # Upgrades. An agent of another version replaces the spawner's code without ending containers: see
-# `server.reexec` and `state`. Processes of an older version also load these functions from the new files, by
-# module path and without the import hook of `orchestra.moved`. They must keep their paths and signatures:
+# `server.reexec` and `state`. Processes of an older version also load the following functions from the new
+# files, by module path. The import hook that redirects old module paths (`orchestra.moved`) is not active
+# there, so the functions must keep their paths and signatures:
 #
-#     main.main, own_program.protect_at_start   when an older agent starts a spawner
-#     guard.sweep                               when an older spawner has died
-#     seccomp_profiles.compiled                 which an older spawner imports at its first use
+#     main.main                      runs when an older agent starts a spawner
+#     own_program.protect_at_start   runs then too, and protects the spawner's interpreter from containers
+#     guard.sweep                    kills the containers when an older spawner has died
+#     seccomp_profiles.compiled      compiles a profile; an older spawner imports it at its first use
 #
 # Size. The kernel copies the spawner's page tables at each fork, so its size slows each container's start.
 # That is why it imports neither `typing` nor `dataclasses`. Docstrings stay in its memory and comments do

@@ -39,6 +39,7 @@ async def sockets_of(pods: PodRegistry, uids: Iterable[str]) -> list[wire.PodSoc
     answers = []
     for uid in uids:
         await asyncio.sleep(0)
+        # A worker is the object that runs one pod on this node. Its `title` is the pod's namespace/name.
         if (worker := pods.get(uid)) is None:
             continue
         try:
@@ -52,6 +53,7 @@ async def sockets_of(pods: PodRegistry, uids: Iterable[str]) -> list[wire.PodSoc
             sockets = [
                 wire.ListeningSocket(address=address, port=port) for address, port in sorted(set(found))
             ]
+            # `is_shared` means that the pod uses the node's network, so these are all sockets of the node.
             answers.append(
                 wire.PodSockets(uid=uid, listening=sockets, is_shared=not worker.network.has_own_namespace)
             )

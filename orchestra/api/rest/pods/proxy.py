@@ -4,7 +4,10 @@ The name in the URL path has the form [SCHEME:]NAME[:PORT]. The request travels 
 node, so a master needs no network route to pods. `reverse_proxy.py` does the HTTP exchange. `assembly.py`
 registers the handlers, and `nodes/proxy` uses `forward` too.
 
-A Service's workload may be scaled to zero while it is idle ("asleep"). A proxied request then wakes it.
+A Service's workload may be scaled to zero while it is idle ("asleep"). A proxied request then wakes it, and
+waits up to HOLD_SECONDS for a ready pod.
+
+`call.target` is the parsed URL of the API request, whereas a `Target` is the parsed [SCHEME:]NAME[:PORT].
 """
 
 import asyncio
@@ -55,7 +58,10 @@ def _ready_endpoints(
 
 
 class ProxyHandlers:
-    """The handlers of the proxy subresources. They accept any HTTP method."""
+    """The handlers of the proxy subresources. They accept any HTTP method.
+
+    `pod_streams` opens the streams to the nodes' agents.
+    """
 
     def __init__(self, objects: ObjectStore, pod_streams: PodStreams) -> None:
         self._objects = objects
@@ -88,6 +94,7 @@ class ProxyHandlers:
                         keep_service_awake(self._pod_streams, namespace, target.name)
                     )
                     # The endpoints may just have been withdrawn for scaling down. They return within moments.
+                    # `are_connections_held` is true while the workload may sleep and no endpoint is ready.
                     slices = await self._slices(service)
                     while are_connections_held(slices):
                         await asyncio.sleep(_RETRY_SECONDS)
@@ -98,6 +105,7 @@ class ProxyHandlers:
             return await self._to_endpoint(call, target, service, slices)
 
     async def _slices(self, service: core.Service) -> list[discovery.EndpointSlice]:
+        # SERVICE_NAME is the label kubernetes.io/service-name.
         labels = parse_label_selector(f"{SERVICE_NAME}={service.metadata.name}")
         found = await self._objects.list(ENDPOINT_SLICE, service.metadata.namespace, labels=labels)
         return found.items
@@ -112,7 +120,8 @@ class ProxyHandlers:
                 pod = await self._objects.get(POD, call.target.namespace, name)
             except NotFound:
                 continue
-            # An EndpointSlice may list a mapped host port, but the stream must name the containerPort.
+            # If the node has mapped the container's port to a port of its own, the EndpointSlice lists the
+            # latter. The stream must name the containerPort.
             return await self._to_pod_port(call, target, pod, declared_port(pod, number))
         raise Unavailable(_no_endpoints_message(call))
 
@@ -130,12 +139,14 @@ class ProxyHandlers:
         """Proxies a request to the port that `stream_request` names. `address` is the pod's or node's own."""
         target = call.target
         request = call.request
+        # `path_suffix` is the part of the path after "/proxy", which is requested from the pod or node.
         prefix = quote(unquote(target.path.removesuffix(target.path_suffix)), safe="/:")
         if not target.path_suffix and target.verb == "get" and not request.header("upgrade"):
             # Redirect to the path with a trailing slash, which the page's relative links need.
             query = f"?{target.query.raw}" if target.query.raw else ""
             return HttpResponse(301, (("location", f"{prefix}/{query}"),))
-        # If this master forwards the stream to the leader, the leader checks this permission.
+        # This master may forward the stream to the leader (the master to which the agents are connected),
+        # which then checks that the user has this permission.
         stream_request.port.proxy.CopyFrom(
             streams.ProxyRight(verb=target.verb, resource=target.plural, name=target.name)
         )

@@ -32,8 +32,9 @@ from orchestra.store.objects.reservations import ReservationSet
 log = get_logger("admission")
 
 T = TypeVar("T")
-# Implements the CEL variable `authorizer`. It takes the user and an `AccessCheck`, and returns an
-# `AccessDecision`. Both classes are in `orchestra.objects.cel`, which is loaded only when it is needed.
+# Implements the CEL variable `authorizer`. It takes the user who makes the write (an `Author`) and an
+# `AccessCheck`, and returns an `AccessDecision`. The last two classes are in `orchestra.objects.cel`, which
+# is loaded only when it is needed.
 Authorize = Callable[[Author, Any], Awaitable[Any]]
 
 # Writes of these kinds bypass webhooks and policies, so that a broken configuration can always be removed.
@@ -44,8 +45,9 @@ CONFIGURATION_KINDS: Final[tuple[Kind, ...]] = (
     VALIDATING_ADMISSION_POLICY_BINDING,
 )
 STAMP_KEY: Final = b"/registry/ranges/admission"
-# The operation that the write of a configuration adds to its transaction. Nothing is reserved or released:
-# `released` is the field for operations that need no comparison.
+# The operation that the write of a configuration adds to its transaction. A `ReservationSet` holds such extra
+# operations, which usually reserve or release a unique value. This one does neither: `released` is just the
+# field for operations that need no comparison.
 STAMP_WRITE: Final = ReservationSet(released=(Put(STAMP_KEY, b""),))
 
 
@@ -80,7 +82,10 @@ class ConfigurationSnapshot:
 
 
 class ConfigurationCache:
-    """Holds the newest snapshot that this master has read. All ObjectStores of the master share one cache."""
+    """Holds the newest snapshot that this master has read. All ObjectStores of the master share one cache.
+
+    `store` is the etcd-like key-value store, in a wrapper that puts a deadline on each call.
+    """
 
     def __init__(
         self, store: GuardedStore, decoder: ObjectDecoder, authorize: Authorize | None = None

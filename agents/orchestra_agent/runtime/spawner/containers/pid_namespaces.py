@@ -1,6 +1,7 @@
 """Creates containers' PID namespaces, and lets the spawner (their parent process) fork into them.
 
-PID 1 of such a namespace is an image's program, or else a pause process (see `pause`).
+PID 1 of such a namespace is an image's program, or else a pause process, which only waits. That runs a tiny
+generated program (see `pause`). If there is none for this machine, `child.run_pause` runs `sleep` instead.
 """
 
 from __future__ import annotations
@@ -51,6 +52,7 @@ class PidNamespaces(Serializable):
 
     @classmethod
     def empty(cls) -> Self:
+        """Returns an object with default attributes, into which the handed-over state is loaded."""
         return cls("")
 
     def open(self) -> Self:
@@ -98,7 +100,11 @@ class PidNamespaces(Serializable):
 
     @staticmethod
     def set_tag(pid: int, tag: int) -> None:
-        """Tags a pause process, so that it is found if the spawner dies (see `process_tags`)."""
+        """Tags a pause process, so that it can be found and killed if the spawner dies.
+
+        A tag is a number that identifies a container. It is stored in the resource limit RLIMIT_LOCKS, which
+        the kernel ignores, and which child processes inherit.
+        """
         resource.prlimit(pid, process_tags.RLIMIT_LOCKS, process_tags.limits_of(tag))
 
     def _start(self) -> int:
@@ -114,9 +120,11 @@ class PidNamespaces(Serializable):
                 syscalls.setns(self.no_network, syscalls.CLONE_NEWNET)
             # The pod's root user may not traverse the directories above the program.
             os.chdir(os.path.dirname(self.program) or "/")
+            # This makes the process root in the pod's user namespace, without privileges on the node.
             users.become_root()
 
         program = f"./{pause.NAME}" if self.program else ""
+        # A forked helper calls `enter`, creates the PID namespace, and forks the pause process as its PID 1.
         return fork_pid_1(os.fork, enter, lambda: child.run_pause(program))
 
     def keep_spare(self) -> None:

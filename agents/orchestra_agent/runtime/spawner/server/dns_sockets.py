@@ -1,6 +1,7 @@
 """The sockets of the node's DNS server, which runs in the agent.
 
-The spawner, a process that outlives the agent, holds them, so that queries wait while the agent restarts.
+The spawner (the parent process of all containers) outlives the agent. It keeps the sockets open, so that
+queries wait in them while the agent restarts.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from orchestra_agent.runtime.spawner.linux.descriptors import close_all
 def bind(sockets: dict[str, list[int]], host: str) -> list[int]:
     """Returns new descriptors of a UDP socket and a listening TCP socket, on free ports of `host`.
 
-    The sockets are kept in `sockets` for the next call, and those of any other host are closed.
+    `sockets` keeps the original descriptors by host for the next call. Those of any other host are closed.
 
     Raises: OSError.
     """

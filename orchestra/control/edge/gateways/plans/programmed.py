@@ -1,8 +1,11 @@
 """Computes the part of a Gateway's status that depends on the nodes: its addresses and Programmed conditions.
 
-`gateways/status_writer.py` passes in the Gateway's plan (what should be served) and the observed state. A
-front is a port on which the nodes' proxies listen. A Gateway's own fronts are reached through its Service,
-and its node fronts directly on the nodes' addresses.
+`gateways/status_writer.py` passes in the Gateway's plan (what should be served) and the observed state.
+
+Nodes run an HTTP proxy that serves Ingresses and Gateways, and a "front" is a port on which these proxies
+listen. For each of its ports, a Gateway has a front of its own (`plan.fronts`), which clients reach through
+its Service. Without a pool of load-balancer addresses, it may also be served on that port of the nodes' own
+addresses, which it shares with Ingresses and other Gateways (`plan.node_fronts`). Both are keyed by port.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -87,6 +90,7 @@ def programmed_status(plan: GatewayPlan, observed: ObservedGateway) -> Programme
     shown = [each for each in addresses if each in plan.requested_addresses or not plan.requested_addresses][
         :_ADDRESSES_MAX
     ]
+    # `ip_problem` returns a message if the text is not an IP address.
     typed = [{"type": "Hostname" if ip_problem(each) else "IPAddress", "value": each} for each in shown]
     return ProgrammedStatus(typed, programmed, listeners, resolved)
 
@@ -105,6 +109,7 @@ def _why_certificate_invalid(listener: Listener, now: int) -> str:
     The proxy still serves such a certificate, as it does for an Ingress, because some clients accept it.
     """
     for each in listener.certificates:
+        # A certificate is named after the Secret that contains it.
         if why := each.why_invalid(now):
             return f'The certificate of the Secret "{each.certificate.name}" {why}'
     return ""
@@ -114,6 +119,7 @@ def _listener_programmed(plan: GatewayPlan, listener: Listener, observed: Observ
     for condition in (listener.accepted, plan.accepted):
         if not condition.is_true:
             return ConditionValue(False, "Invalid", condition.message)
+    # If an HTTPS listener lacks a usable certificate, this is its false condition Programmed.
     if listener.certificate_error:
         return listener.certificate_error
     if why := _why_certificate_invalid(listener, observed.now):
@@ -130,7 +136,7 @@ def _listener_programmed(plan: GatewayPlan, listener: Listener, observed: Observ
 
 
 def _node_addresses(plan: GatewayPlan, observed: ObservedGateway) -> list[str]:
-    """Returns the addresses of the nodes that serve every port of a Gateway without remapping it."""
+    """Returns the addresses of the nodes that serve every port of a Gateway at that same port number."""
     if plan.node_fronts.keys() != plan.fronts.keys():
         return []
     first, *others = (
