@@ -1,9 +1,10 @@
 """Transfers leadership away from a master that no node can reach directly.
 
-An agent that cannot reach the leader connects to another master, which relays its session. If that is true of
-every session, one of the relaying masters is the better leader. Nodes that are switched off have no session,
-so they cause no transfer, and leadership does not circle among the masters. `control_plane.py` runs this
-check at the leader.
+The leader is the elected master that runs the controllers. Each node's agent (its kubelet) keeps a connection
+to it, called a session. An agent that cannot reach the leader connects to another master, which relays its
+session. If that is true of every session, one of the relaying masters is the better leader. Nodes that are
+switched off have no session, so they cause no transfer, and leadership is not passed on endlessly because of
+them. `control_plane.py` runs this check at the leader.
 """
 
 import asyncio
@@ -24,10 +25,14 @@ log = get_logger("master")
 
 
 async def transfer_when_unreachable(hub: AgentHub, members: Members) -> None:
-    """Checks periodically whether all sessions are relayed, and then transfers leadership. Never returns."""
+    """Checks periodically whether all sessions are relayed, and then transfers leadership. Never returns.
+
+    `hub` is the server of the agents' sessions. `members` manages the masters' Raft group.
+    """
     checks = 0
     while True:
         await asyncio.sleep(CHECK_SECONDS)
+        # The masters that relay sessions. The list is empty if any node can reach this master directly.
         relays = hub.reachability.relaying_masters()
         checks = checks + 1 if relays else 0
         if checks < _CHECKS_REQUIRED:

@@ -32,7 +32,7 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import custom
 from orchestra.security.access.calls import CALLER
 from orchestra.store.objects import ObjectEvent, ObjectStore, WriteOptions
-from orchestra.store.objects.admission.contract import run_pure
+from orchestra.store.objects.admission.contract import run_in_thread_if_long
 from orchestra.store.objects.verbs.patching import parse_patch
 
 # The limits of content that is sent as a Struct. Protobuf's parsers refuse more than 100 levels of nested
@@ -52,6 +52,7 @@ class CustomRepresentation(ObjectRepresentation):
     version: CustomVersion
 
     def __init__(self, objects: ObjectStore, version: Resource, request: Any) -> None:
+        # `version.stored` is the kind as the store has it, which all served versions share.
         super().__init__(version.stored)
         self._objects = objects
         self.version = cast(CustomVersion, version)
@@ -62,10 +63,12 @@ class CustomRepresentation(ObjectRepresentation):
             getattr(request, "as_struct", False) if sent is None else sent.custom.HasField("fields")
         )
         if version.warning:
+            # CALLER is the client of the current request, which gets the warning with the response.
             CALLER.get().warn(version.warning)
 
     def write_options(self, request: Any) -> WriteOptions:
-        # `view` is the API version in which a patch is written.
+        # `strict` turns on all of Kubernetes' validation. `view` is the API version in which a patch is
+        # written.
         return replace(super().write_options(request), strict=True, view=self.version)
 
     def check_subresource(self, subresource: str, name: str) -> None:
@@ -93,8 +96,14 @@ class CustomRepresentation(ObjectRepresentation):
         )
 
     async def _run_schema_step(self, work_bytes: int, step: Callable[[], T]) -> T:
-        """Runs a step that uses the schema, in a thread if the input is large or the schema loads slowly."""
-        return await run_pure(work_bytes > OFFLOAD_THRESHOLD_BYTES or self.version.is_slow_to_load, step)
+        """Runs a step that uses the schema, in a thread if it would block the event loop for long.
+
+        That is so if a large schema has yet to be compiled, or if the input is large. `work_bytes` estimates
+        the work on the input, as the length of a plain text that would take as long.
+        """
+        return await run_in_thread_if_long(
+            work_bytes > OFFLOAD_THRESHOLD_BYTES or self.version.is_slow_to_load, step
+        )
 
     def _to_stored(self, api_object: api.CustomObject) -> ApiObject:
         if api_object.HasField("fields"):
@@ -103,6 +112,7 @@ class CustomRepresentation(ObjectRepresentation):
             content, _ = load_json(api_object.json.encode() or b"{}", "the content of the object")
         if not isinstance(content, dict):
             raise BadRequest('the content of the object is not a JSON object, such as {"spec": {}}')
+        # ENVELOPE has the names apiVersion, kind and metadata.
         if misplaced := [name for name in ENVELOPE if name in content]:
             raise BadRequest(
                 f"the content of the object has {misplaced[0]}, which is a field of CustomObject itself"
@@ -113,7 +123,7 @@ class CustomRepresentation(ObjectRepresentation):
         obj.metadata.namespace = self.effective_namespace(obj.metadata.namespace)
         # Go makes no difference between an unset field and its zero value, unless the field is a pointer.
         clear_zeros(obj.metadata)
-        # Labels the object with its kind and version.
+        # Marks the object as being of this kind and version.
         self.version.adopt(obj)
         return obj
 
@@ -135,7 +145,7 @@ class CustomRepresentation(ObjectRepresentation):
             ]
 
         is_long = self._as_struct and sum(map(estimate_work_bytes, items)) > OFFLOAD_THRESHOLD_BYTES
-        return await run_pure(is_long, convert)
+        return await run_in_thread_if_long(is_long, convert)
 
     async def encode_events(self, events: Sequence[ObjectEvent]) -> Sequence[bytes]:
         # Each event caches its encodings in `forms`, so all watches with this key share the work. `serial`

@@ -13,11 +13,12 @@ from orchestra.cli.session import Session
 
 
 async def reachable_master_addresses(session: Session) -> list[str]:
-    """Returns the TCP addresses of --master, or else those of the configured server.
+    """Returns the TCP addresses given with --master, or else those in the user's configuration.
 
-    If the configured server has fewer than two, the addresses that the masters advertise are added.
+    If the configuration has fewer than two, the addresses that the masters advertise are added.
     Raises: UsageError if there is no TCP address at all.
     """
+    # `check_address` returns its argument if that is HOST:PORT or unix:PATH, and raises otherwise.
     configured = [
         check_address(each.strip()) for each in session.options.master or session.settings.server.split(",")
     ]

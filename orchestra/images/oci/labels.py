@@ -1,5 +1,7 @@
 """The labels and annotations by which `orchestra push` tells nodes how to run an image, and their values.
 
+That command builds a container image from the user's files, and uploads it to a registry.
+
 By default a pushed image has no base image: its files are laid over the node's own file system, and it uses
 the node's Python and C library. So nodes publish the versions that they have, and images name what they need.
 """
@@ -14,8 +16,9 @@ BUILT_BY: Final = "orchestra.dev/built-by"
 PUSH: Final = "push"
 # The PATH of a container whose image sets none. Pushed Python packages find the node's python3 there.
 DEFAULT_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-# The index annotation BUILT_FOR has the value NODES if the index has an image for each kind of node that the
-# cluster had at the time. Pushing again then adds images for newer kinds.
+# BUILT_FOR is an annotation of an OCI image index. It has the value NODES if the index has an image for each
+# combination of platform, Python and C library that the cluster's nodes had at the time. Pushing again then
+# adds images for the combinations of newer nodes.
 BUILT_FOR: Final = "orchestra.dev/built-for"
 NODES: Final = "nodes"
 # On a node, these labels name the installed Python and C library. On an image, and on its entry in an index,

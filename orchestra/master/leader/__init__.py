@@ -1,5 +1,8 @@
-"""Assembles what a master runs while it leads: the control plane, node maintenance and the dashboard's data.
+"""Assembles what runs only on the leader, the one master (control plane server) that has been elected.
 
-`assembly` is the entry point. It imports most of `orchestra.control`, so `master/splitting.py` loads it in a
-thread once the API is listening. `node_autoscaler` is loaded only with the flag --node-provider.
+That is the control plane (the scheduler, the controllers and the connections to the nodes), the maintenance
+of nodes (reboots, rebalancing of pods, autoscaling), and the computation of the dashboard's data.
+
+`assembly` is the entry point. It imports most of `orchestra.control`, which is slow, so the master loads it
+in a thread once the API is listening. `node_autoscaler` is loaded only with the flag --node-provider.
 """

@@ -1,7 +1,8 @@
 """Checks the health of the masters in the Raft group, for `orchestra member list` and for Events.
 
-`embedded_backend.py` runs the checks at the leader. A member that does not respond to Raft ("silent") is
-probed with Hello, the RPC that asks a master for its identity, to find out why.
+Each master (control plane server) is one member of the group, and the Raft leader runs the checks. A member
+that does not respond to Raft ("silent") is probed with Hello, the RPC that asks a master for its identity, to
+find out why.
 """
 
 import asyncio
@@ -61,6 +62,7 @@ class MemberHealth:
         member = self._member
         # The leader and its healthy followers, or None if this member does not lead.
         active = member.active_member_ids()
+        # `started` is false for a member that has been added to the group but has never run.
         silent = [
             info
             for info in member.membership()

@@ -2,7 +2,8 @@
 
 The API server's object store applies them for PATCH requests. The command line computes them with a three-way
 diff, as `kubectl apply` does: `three_way` returns a strategic merge patch, and `three_way_merge` a merge
-patch. `load_patch` parses a patch's JSON, `clone` copies a JSON value deeply, and `same` compares two values.
+patch. `load_patch` parses a patch's JSON, `clone` copies a JSON value deeply, and `json_equal` compares two
+values.
 
 No input is changed, and no output shares a list or an object with an input. Size and depth are limited. How a
 list is merged comes from the options of its protobuf field. The result is not checked here: the caller
@@ -13,17 +14,17 @@ from orchestra.objects.patches.diff import three_way
 from orchestra.objects.patches.merge import merge_patch, three_way_merge
 from orchestra.objects.patches.operations import OPERATIONS_MAX, json_patch
 from orchestra.objects.patches.strategic import strategic_merge
-from orchestra.objects.patches.values import DEPTH_MAX, PATCH_BYTES_MAX, clone, load_patch, same
+from orchestra.objects.patches.values import DEPTH_MAX, PATCH_BYTES_MAX, clone, json_equal, load_patch
 
 __all__ = [
     "DEPTH_MAX",
     "OPERATIONS_MAX",
     "PATCH_BYTES_MAX",
     "clone",
+    "json_equal",
     "json_patch",
     "load_patch",
     "merge_patch",
-    "same",
     "strategic_merge",
     "three_way",
     "three_way_merge",

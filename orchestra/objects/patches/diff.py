@@ -4,8 +4,8 @@ The three inputs are `original` (the last applied configuration), `modified` (th
 `current` (the live object). In the helpers, `wanted` is a part of `modified`, and `present` the same part of
 `current`. The helpers that return nothing add their result to `patch` under `key`.
 
-`plain_copy` copies a value without its nulls and patch directives, and `clone` copies it exactly. `same`
-compares JSON values, and `identity` returns a hashable key for one.
+`plain_copy` copies a value without its nulls and patch directives, and `clone` copies it exactly.
+`json_equal` compares JSON values, and `identity` returns a hashable key for one.
 
 Source: Kubernetes, apimachinery/pkg/util/strategicpatch/patch.go (CreateThreeWayMergePatch), with two
 differences: the patch has no changes without effect, and a list in which two items have the same merge key
@@ -18,7 +18,7 @@ from google.protobuf.message import Message
 
 from orchestra.objects.codec.schema import Field, Schema, schema_of
 from orchestra.objects.patches.strategic import DELETE_FROM, PATCH, RETAIN_KEYS, SET_ORDER, plain_copy
-from orchestra.objects.patches.values import check_size, clone, identity, same
+from orchestra.objects.patches.values import check_size, clone, identity, json_equal
 
 
 def three_way(message_type: type[Message], original: Any, modified: Any, current: Any) -> dict[str, Any]:
@@ -63,7 +63,7 @@ def _diff_objects(
         elif isinstance(wanted, list) and isinstance(present, list):
             before = original.get(key)
             _diff_lists(field, patch, key, before if isinstance(before, list) else [], wanted, present)
-        elif not same(wanted, present):
+        elif not json_equal(wanted, present):
             patch[key] = clone(wanted)
     for key, before in original.items():
         if key not in modified and before is not None and current.get(key) is not None:
@@ -92,7 +92,7 @@ def _diff_values(
     """Diffs a field whose value is a JSON object."""
     if field is not None and field.replace:
         value = plain_copy(wanted)
-        if not same(value, present):
+        if not json_equal(value, present):
             patch[key] = value
         return
     schema = field.schema if field is not None else None
@@ -121,7 +121,7 @@ def _diff_lists(
         _diff_sets(patch, key, original, wanted, present)
     else:
         value = plain_copy(wanted)
-        if not same(value, present):
+        if not json_equal(value, present):
             patch[key] = value
 
 
@@ -154,7 +154,7 @@ def _diff_items(
     current_items = _by_merge_key(merge_key, present)
     if wanted_items is None or current_items is None:
         values = plain_copy(wanted)
-        if not same(values, present):
+        if not json_equal(values, present):
             patch[key] = [{PATCH: "replace"}, *values]
         return
     before = _by_merge_key(merge_key, original) or {}

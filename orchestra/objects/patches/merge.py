@@ -5,7 +5,7 @@ Source: RFC 7386.
 
 from typing import Any
 
-from orchestra.objects.patches.values import check_size, clone, same
+from orchestra.objects.patches.values import check_size, clone, json_equal
 
 
 def merge_patch(target: Any, patch: Any, *, prunes_lists: bool = False) -> Any:
@@ -61,6 +61,6 @@ def _difference(original: Any, modified: dict[str, Any], current: dict[str, Any]
             if inner := _difference(before.get(key), wanted, current[key]):
                 patch[key] = inner
         # `same` compares as JSON does: unlike with `==`, true is not equal to 1.
-        elif not same(wanted, current.get(key)):
+        elif not json_equal(wanted, current.get(key)):
             patch[key] = clone(wanted)
     return patch

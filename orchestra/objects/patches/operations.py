@@ -14,10 +14,11 @@ from typing import Any, Final
 
 from orchestra.base.errors import BadRequest, Invalid, TooLarge
 from orchestra.base.lazy_patterns import lazy_pattern
-from orchestra.objects.patches.values import PATCH_BYTES_MAX, check_size, clone, json_size, same
+from orchestra.objects.patches.values import PATCH_BYTES_MAX, check_size, clone, json_equal, json_size
 
 OPERATIONS_MAX: Final = 10_000
 
+# `lazy_pattern` is `re.compile`, deferred until the first use.
 _INDEX = lazy_pattern(r"[-+]?\d{1,18}", re.ASCII)
 _OPERATIONS: Final = ("add", "remove", "replace", "move", "copy", "test")
 _TEXT_FIELDS: Final = ("op", "path", "from")
@@ -36,6 +37,7 @@ def json_patch(target: Any, ops: Any, *, copies_max: int = PATCH_BYTES_MAX) -> A
         raise BadRequest("a JSON patch is a list of operations")
     if len(ops) > OPERATIONS_MAX:
         raise TooLarge(f"the patch has {len(ops)} operations; at most {OPERATIONS_MAX} are accepted")
+    # This also refuses a patch that is nested too deeply.
     check_size(ops)
     for number, op in enumerate(ops):
         _check_types(op, f"operation {number}")
@@ -92,10 +94,11 @@ class _Patched:
             case "test":
                 if "value" not in op:
                     raise Invalid(f'{where}: "value" is missing')
-                if not same(self._get(path, where) if path else self.document, op["value"]):
+                if not json_equal(self._get(path, where) if path else self.document, op["value"]):
                     raise Invalid(f"{where}: the value differs")
             case "copy":
                 value = self._get(_pointer(op, "from", where), where)
+                # `json_size` raises BadRequest for a value that is larger than its second argument.
                 self._copied_bytes += json_size(value, PATCH_BYTES_MAX)
                 if self._copied_bytes > self._copies_max:
                     raise Invalid(f"{where}: the copies are too large: at most {self._copies_max} bytes")

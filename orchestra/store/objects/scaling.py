@@ -22,7 +22,7 @@ _UNSET_REPLICAS: Final = -(2**31)
 
 
 def check_scalable(kind: Kind | Resource, name: str) -> None:
-    """Raises NotFound for a kind that cannot be scaled."""
+    """Raises NotFound for a kind, or one served version of it (a `Resource`), that cannot be scaled."""
     if not kind.scalable:
         raise NotFound(f'{kind.resource} have no subresource "scale"', kind=kind.resource, name=name)
 
@@ -46,6 +46,7 @@ def scale_of(obj: Any, form: Any = None) -> autoscaling.Scale:
         setattr(scale.metadata, field, getattr(metadata, field))
     scale.metadata.creationTimestamp.CopyFrom(metadata.creationTimestamp)
     if not kind_of(obj).is_built_in:
+        # The content is all of a custom object except apiVersion, kind and metadata. It is stored as JSON.
         content = content_of(obj)
         replicas = form.scale.replicas(content)
         scale.spec.replicas = _UNSET_REPLICAS if replicas is None else replicas
@@ -89,8 +90,9 @@ def with_scale(old: Any, scale: autoscaling.Scale, current_replicas: int | None,
         obj.spec.replicas = scale.spec.replicas
         if waking_replicas(obj):
             # Orchestra had scaled this idle workload to zero, and the user now asks for zero explicitly. The
-            # annotation ASLEEP has the replicas with which the next connection would start it again.
-            # STAYS_DOWN makes the update remove that annotation.
+            # annotation ASLEEP has the replicas with which the next connection would start it again, which
+            # `waking_replicas` returns while `spec.replicas` is 0. The value STAYS_DOWN makes the update
+            # remove that annotation.
             obj.metadata.annotations[ASLEEP] = STAYS_DOWN
         return obj
     if scale.spec.replicas == _UNSET_REPLICAS:

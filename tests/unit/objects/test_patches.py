@@ -12,10 +12,10 @@ from orchestra.objects.patches import (
     DEPTH_MAX,
     OPERATIONS_MAX,
     PATCH_BYTES_MAX,
+    json_equal,
     json_patch,
     load_patch,
     merge_patch,
-    same,
 )
 
 # RFC 7386, appendix A.
@@ -170,10 +170,10 @@ def test_load_patch() -> None:
 
 
 def test_same() -> None:
-    assert same({"a": [1, {"b": None}]}, {"a": [1.0, {"b": None}]})
+    assert json_equal({"a": [1, {"b": None}]}, {"a": [1.0, {"b": None}]})
     for one, other in [(1, True), ([1], [1, 2]), ({"a": 1}, {"b": 1}), ({}, []), ("", None), ([], {})]:
-        assert not same(one, other)
-        assert not same(other, one)
+        assert not json_equal(one, other)
+        assert not json_equal(other, one)
 
 
 names = st.sampled_from(["a", "b", "~", "/", "", "0", "-"])

@@ -4,9 +4,10 @@
 nor the new state allows. So a table is never rebuilt in place: a new one is filled beside it, and a packet
 has to pass both until the old one is deleted.
 
-The *layout* describes the node's pod network. `sets` is the netlink connection that updates the table's
-nftables sets. A pod is *isolated* if a policy restricts its traffic. A *drop* describes packets that the
-table has dropped. All methods block, and raise OSError. Only one may run at a time.
+The *layout* describes the node's pod network, and `layout.names` has the names of its devices and tables.
+`sets` is the netlink connection that updates the table's nftables sets. A pod is *isolated* if a policy
+restricts its traffic. A *drop* describes packets that the table has dropped. All methods block, and raise
+OSError. Only one may run at a time.
 """
 
 import os
@@ -23,7 +24,10 @@ from orchestra_agent.network.policies.sets import SetsConnection
 
 
 class TableInstaller:
-    """One table and its model. The name is random, so a late write by an earlier agent process fails."""
+    """One table and its model.
+
+    The table's name is random, so that a delayed write by an earlier agent process cannot change it.
+    """
 
     def __init__(self, layout: NetworkLayout, sets: SetsConnection) -> None:
         self.layout = layout
@@ -50,6 +54,8 @@ class TableInstaller:
         return list(self._drops())
 
     def _drops(self) -> Iterator[tuple[str, drops.Drop, int]]:
+        # The table counts dropped packets in one set for each direction (ingress, egress) and IP version.
+        # `take_counts` empties such a set, and returns its keys with their counters.
         for direction in DIRECTIONS:
             for family in self.layout.families:
                 for key, packets in self._sets.take_counts(self.name, f"{direction}_dropped{family.version}"):

@@ -1,8 +1,14 @@
-"""Collects the input of the plans in `plans.copies`, for the volume copy controller (`volume_copies`).
+"""Collects the input from which the volume copy controller (`volume_copies`) decides what to do.
 
-The input for one volume is a `VolumeObserved`. It comes from the informers' caches, from the states of the
-agents' connections, and from what the controller remembers. It includes the volume's *colocation group*: the
-pods and the other volumes that must be on the same node, because those pods use several claims.
+Orchestra's built-in provisioner stores each volume on one node. The controller moves volumes to other nodes,
+takes snapshots, and *replicates* volumes: it periodically copies them to a second node, for failover. The
+functions in `plans.copies` make its decisions. A volume's tasks are recorded in one of its annotations, which
+`read_copies` parses.
+
+The input for one volume is a `VolumeObserved`. It comes from the informers' caches, from what the controller
+remembers, and from `context.liveness`, which tracks the connection of each node's agent (its kubelet). It
+includes the volume's *colocation group*: the pods and the other volumes that must be on the same node,
+because those pods use several claims.
 """
 
 import asyncio
@@ -41,7 +47,7 @@ WhyUnplaced = Callable[[Sequence[core.Pod], core.Node, Sequence[core.Pod]], str]
 
 @dataclass(slots=True)
 class VolumeMemory:
-    """What the controller remembers about a volume. It is lost when another master becomes the leader."""
+    """What the controller remembers about a volume. It is lost when the controller changes masters."""
 
     # The consecutive failures of each job, such as a task or the replication, by the job's name.
     failures: dict[str, JobFailures] = field(default_factory=dict)
@@ -100,11 +106,13 @@ class VolumeObserver:
         state = self._context.liveness.state(node)
         if state is not None:
             return state.suspect_since_ns()
-        # The agent has not connected to this master yet. Count from when it first could have.
+        # The agent has not connected to this master yet. Count from when it first could have. `opened_ns` is
+        # the time since which the master accepts agents, or None if it does not yet.
         opened_ns = self._context.liveness.opened_ns
         return self._context.clock.monotonic_ns() if opened_ns is None else max(self._began_ns, opened_ns)
 
     def _is_leaving(self, node: str) -> bool:
+        """Whether a node's agent has announced that it or its machine is stopping."""
         state = self._context.liveness.state(node)
         return state is not None and state.is_leaving
 
@@ -124,6 +132,7 @@ class VolumeObserver:
             {} if found is None else found.parameters,
             now_ns=clock.monotonic_ns(),
             wall_seconds=clock.wall_ns() // NS_PER_SECOND,
+            # How long an agent may be disconnected before it stops the pods that must never run twice.
             lease_ns=self._context.lease_ns,
             failures=memory.failures,
             replicated_ns=memory.replicated_ns,
@@ -148,7 +157,7 @@ class VolumeObserver:
         """Returns the pods and the other volumes of a volume's colocation group."""
         found = {first.metadata.name: first}
         pods = {}
-        # `_task_ids` is empty for a damaged record, on which `read_copies` would raise.
+        # `_task_ids` is empty for a damaged annotation, on which `read_copies` would raise.
         task = read_copies(first).task if _task_ids(first) else None
         if task and task.verb == MOVE:
             # During a move the pods are deleted, so only the task's id may still link the volumes.

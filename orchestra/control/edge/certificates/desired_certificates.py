@@ -31,8 +31,8 @@ _PROBLEMS_MAX: Final = 3
 class DesiredCertificates:
     """The certificates that one Ingress or Gateway requests."""
 
-    # All hosts that the object names, even if it requests no certificate. They decide which namespace owns a
-    # host.
+    # All hosts that the object names, even if it requests no certificate. Only one namespace gets
+    # certificates for a host, normally the first that has named it.
     named_hosts: set[str] = field(default_factory=set)
     # AUTO, ACME or CLUSTER. It is "" if the object requests nothing.
     issuer: str = ""

@@ -7,8 +7,8 @@ A "form" (a `Resource`) is one API group and version in which a kind is served. 
 Equivalent`, a rule may match a request in another form than the request's own, and the objects are then
 converted.
 
-`run_pure(is_long, step)` runs a step that has no I/O, in a thread if `is_long`. `weight_of` estimates the
-work on an object, in bytes.
+`run_in_thread_if_long(is_long, step)` runs a step that has no I/O, in a thread if `is_long`. `weight_of`
+estimates the work on an object, in bytes.
 """
 
 import math
@@ -28,7 +28,7 @@ from orchestra.objects.kinds import NAMESPACE, ApiObject, Kind, ObjectT
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
 from orchestra.store.objects.admission.configurations import ConfigurationSnapshot
-from orchestra.store.objects.admission.contract import run_pure, weight_of
+from orchestra.store.objects.admission.contract import run_in_thread_if_long, weight_of
 from orchestra.store.objects.admission.lookups import LookupCache, LookupRequest
 from orchestra.store.objects.authors import Author
 from orchestra.store.objects.options import DEFAULT_OPTIONS
@@ -141,7 +141,7 @@ class Attributes:
             if cached is None or cached[0] is not value:
                 cached = self._encoded[form, is_old] = (
                     value,
-                    await run_pure(self.is_large, partial(_encode_json, value)),
+                    await run_in_thread_if_long(self.is_large, partial(_encode_json, value)),
                 )
             texts.append(cached[1])
         return texts
@@ -153,7 +153,7 @@ class Attributes:
         if cached is None or cached[0] is not obj:
             if self.subresource_type is None:
                 [converted] = await self.convert([obj], form)
-                shown = await run_pure(self.is_large, partial(document_of, form, converted))
+                shown = await run_in_thread_if_long(self.is_large, partial(document_of, form, converted))
             else:
                 shown = {
                     "apiVersion": self.subresource_type.api_version,
@@ -178,7 +178,7 @@ class Attributes:
             self.obj = document
             return
         if self.subresource_type is None:
-            decoded = await run_pure(is_long, partial(object_of, form, document))
+            decoded = await run_in_thread_if_long(is_long, partial(object_of, form, document))
         else:
             body = {key: value for key, value in document.items() if key not in ("apiVersion", "kind")}
             decoded = decode(type(self.obj), body, strict=False, null_items=True)
@@ -189,7 +189,7 @@ class Attributes:
             # Convert a custom object back, because the write continues in the version in which it began.
             own = self.kinds.named(self.obj.apiVersion, form.kind) or self.form
             obj = obj if own.api_version == form.api_version else copy_of((await self.convert([obj], own))[0])
-        await run_pure(is_long, partial(self.set_object, obj))
+        await run_in_thread_if_long(is_long, partial(self.set_object, obj))
 
     def admission_request(self, form: Resource) -> Json:
         """Returns the AdmissionRequest for a rule that matches `form`, without uid, object and oldObject."""

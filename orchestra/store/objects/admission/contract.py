@@ -40,7 +40,7 @@ def is_crd_or_custom(kind: Kind) -> bool:
     return not kind.is_built_in or kind is CUSTOM_RESOURCE_DEFINITION
 
 
-async def run_pure(is_long: bool, step: Callable[[], T]) -> T:
+async def run_in_thread_if_long(is_long: bool, step: Callable[[], T]) -> T:
     """Runs a pure step. If `is_long`, it runs in a thread, through the thread queue named "objects"."""
     return await compute_in_thread_if(is_long, step, "objects")
 

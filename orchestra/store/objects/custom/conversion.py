@@ -7,7 +7,8 @@ represents one version of a CustomResourceDefinition (its `definition`) with tha
 An object's `schemaHash` names the schema by which it was last pruned and defaulted. If that is the version's
 current schema, those steps are skipped.
 
-`run_pure(is_long, function)` calls a function in a thread if `is_long`, and otherwise on the event loop.
+`run_in_thread_if_long(is_long, function)` calls a function in a thread if `is_long`, and otherwise on the
+event loop.
 """
 
 import asyncio
@@ -20,7 +21,7 @@ from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES
 from orchestra.objects.copying import copy_of
 from orchestra.objects.custom import CustomVersion
 from orchestra.objects.custom.conversion_review import ConversionError, ConversionReview
-from orchestra.store.objects.admission.contract import run_pure
+from orchestra.store.objects.admission.contract import run_in_thread_if_long
 from orchestra.store.objects.admission.webhooks import advice
 from orchestra.store.objects.authors import AUTHOR
 from orchestra.store.objects.extension_client import ExtensionClient, FailureCause, RemoteError
@@ -64,7 +65,7 @@ class Converter:
                 for stored_version, obj in pairs
                 if obj.schemaHash != stored_version.schema_hash
             ]
-            read = await run_pure(_needs_thread(stale), partial(_prune_and_default, pairs))
+            read = await run_in_thread_if_long(_needs_thread(stale), partial(_prune_and_default, pairs))
             found += await self.converted(read, form)
         return found
 
@@ -81,7 +82,9 @@ class Converter:
         copies = await self.by_webhook(others, form) if form.definition.webhook else [*map(copy_of, others)]
         stale = [(form, obj) for obj in copies if obj.schemaHash != form.schema_hash]
         # As in Kubernetes, `finish_conversion` prunes an object, but sets no defaults.
-        finished = iter(await run_pure(_needs_thread(stale), lambda: [*map(form.finish_conversion, copies)]))
+        finished = iter(
+            await run_in_thread_if_long(_needs_thread(stale), lambda: [*map(form.finish_conversion, copies)])
+        )
         return [obj if obj.apiVersion == form.api_version else next(finished) for obj in objects]
 
     async def by_webhook(
@@ -94,7 +97,7 @@ class Converter:
             webhook.conversionReviewVersions, self._new_uid(), objects, form.api_version
         )
         try:
-            body = await run_pure(
+            body = await run_in_thread_if_long(
                 sum(obj.ByteSize() for obj in objects) > OFFLOAD_THRESHOLD_BYTES, review.request
             )
             # `AUTHOR` describes who makes the current write. If that is a controller's worker task, `waiting`
@@ -103,7 +106,7 @@ class Converter:
                 response_body = await self._remote.post(
                     webhook.clientConfig, body, seconds=WEBHOOK_SECONDS, limit=2 * len(body) + _GROWTH_BYTES
                 )
-            return await run_pure(
+            return await run_in_thread_if_long(
                 len(response_body) > OFFLOAD_THRESHOLD_BYTES, partial(review.converted, response_body)
             )
         except RemoteError as error:

@@ -26,7 +26,7 @@ from orchestra.objects.generic.validation import validate_create, validate_statu
 from orchestra.objects.ownership import recording
 from orchestra.pb.custom import CustomObject
 from orchestra.store.mvcc.model import KeyValue
-from orchestra.store.objects.admission.contract import run_pure
+from orchestra.store.objects.admission.contract import run_in_thread_if_long
 from orchestra.store.objects.custom.conversion import Converter
 from orchestra.store.objects.writes.commit import Committer, WriteConflict, Written
 from orchestra.store.objects.writes.operations import CreateWrite, UpdateWrite, WriteRequest
@@ -64,7 +64,9 @@ class _CustomWrite(WriteRequest[CustomObject]):
 
     async def run_pure_step(self, step: Callable[[], T]) -> T:
         """Runs a step in a thread if the object is large, or if a large schema has yet to be compiled."""
-        return await run_pure(self.is_large or (self.form.is_slow_to_load and not self.is_verbatim), step)
+        return await run_in_thread_if_long(
+            self.is_large or (self.form.is_slow_to_load and not self.is_verbatim), step
+        )
 
     def set_defaults(self) -> None:
         obj = self.obj
@@ -132,7 +134,9 @@ class _CustomWrite(WriteRequest[CustomObject]):
         [obj] = await self.converter.converted([obj], storage)
         # `is_slow_to_load` means that the version has a large schema that is not compiled yet.
         is_long = estimate_work_bytes(obj.content) > OFFLOAD_THRESHOLD_BYTES or storage.is_slow_to_load
-        as_read: CustomObject = await run_pure(is_long and not obj.schemaHash, lambda: storage.read(obj))
+        as_read: CustomObject = await run_in_thread_if_long(
+            is_long and not obj.schemaHash, lambda: storage.read(obj)
+        )
         # Defaults that the write has not set, such as those of a new object's status, are not stored.
         self.obj = as_read if as_read.content == obj.content else obj
         return as_read

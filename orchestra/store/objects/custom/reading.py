@@ -26,7 +26,7 @@ from orchestra.objects.field_selectors import FieldSelector
 from orchestra.objects.kinds import Kind
 from orchestra.objects.selectors import Selector
 from orchestra.store.mvcc.model import KeyValue
-from orchestra.store.objects.admission.contract import run_pure
+from orchestra.store.objects.admission.contract import run_in_thread_if_long
 from orchestra.store.objects.custom.conversion import Converter, batches
 from orchestra.store.objects.encoding import ObjectDecoder, encode_for_storage
 from orchestra.store.objects.guarded_store import GuardedStore
@@ -97,7 +97,7 @@ class CustomReader:
 async def _content_matches(obj: "custom.CustomObject", selector: FieldSelector) -> bool:
     """Returns whether an object's content matches the selector. Large content is parsed in a thread."""
     # The first argument says whether to use a thread.
-    return await run_pure(
+    return await run_in_thread_if_long(
         estimate_work_bytes(obj.content) > OFFLOAD_THRESHOLD_BYTES,
         partial(selection.matches_content, obj, selector),
     )

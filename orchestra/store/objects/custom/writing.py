@@ -10,8 +10,9 @@ Each field manager's entry is in the version that the manager used. Updating the
 the conversion webhook. That is why it happens here, and not in the synchronous step that records the managed
 fields of other writes (`writes/chain.py`).
 
-`run_pure` and a request's `run_pure_step` call a function, in a thread if it may take long. It may if the
-object is large, or if the version `is_slow_to_load`: its schema is large and has not been compiled yet.
+`run_in_thread_if_long` and a request's `run_pure_step` call a function, in a thread if it may take long. It
+may if the object is large, or if the version `is_slow_to_load`: its schema is large and has not been compiled
+yet.
 """
 
 from collections.abc import Callable
@@ -28,7 +29,7 @@ from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.ownership import recording
 from orchestra.objects.ownership.layouts import Layout
 from orchestra.objects.ownership.scopes import CustomVersionForm, WriteScope
-from orchestra.store.objects.admission.contract import run_pure, weight_of
+from orchestra.store.objects.admission.contract import run_in_thread_if_long, weight_of
 from orchestra.store.objects.custom.conversion import Converter
 from orchestra.store.objects.custom.operations import CustomCreate, CustomUpdate
 from orchestra.store.objects.options import WriteOptions
@@ -182,7 +183,7 @@ class CustomWriter:
             scope = scope._replace(form=forms[form.api_version], form_of=forms.get)
         while True:
             try:
-                return await run_pure(is_long, partial(step, scope))
+                return await run_in_thread_if_long(is_long, partial(step, scope))
             except _ConversionNeeded as missing:
                 key, wanted, source = missing.args
                 [conversions[key]] = await self._converter.by_webhook([source], wanted)

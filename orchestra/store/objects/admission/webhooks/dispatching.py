@@ -31,7 +31,7 @@ from orchestra.objects.patches import json_patch
 from orchestra.objects.patches.values import exceeds_size
 from orchestra.objects.syntax.json_values import check_depth_and_size
 from orchestra.store.objects.admission.attributes import Attributes, Json
-from orchestra.store.objects.admission.contract import run_pure
+from orchestra.store.objects.admission.contract import run_in_thread_if_long
 from orchestra.store.objects.admission.matching import matching_form
 from orchestra.store.objects.admission.reviewing import Reviewer
 from orchestra.store.objects.admission.webhooks.calling import (
@@ -145,8 +145,8 @@ class WebhookReviewer(Reviewer):
             return after
 
         try:
-            # `run_pure` calls the function, in a thread if `is_long`.
-            if (after := await run_pure(is_long, patched)) == before:
+            # `run_in_thread_if_long` calls the function, in a thread if `is_long`.
+            if (after := await run_in_thread_if_long(is_long, patched)) == before:
                 return False
             await attributes.replace_object(form, after, is_long=is_long)
         except (BadRequest, Invalid) as error:
