@@ -1,4 +1,4 @@
-"""Finds broken webhooks and APIServices, for `orchestra doctor`.
+"""Finds broken webhooks and APIServices, for the diagnostic command `orchestra doctor`.
 
 `api/grpc/cluster_info.py` runs these checks. They send each admission or conversion webhook a synthetic
 review, over the same path as a real write, and read the conditions of the APIServices. They write nothing.
@@ -44,6 +44,7 @@ _LISTED_MAX: Final = 6
 _UID: Final = "00000000-0000-4000-8000-000000000000"
 _NAME: Final = "orchestra-doctor"
 
+# A problem and its remedy. It is `fatal` if it makes writes fail.
 Fault = api.ExtensionFault
 
 
@@ -57,9 +58,11 @@ class ExtensionChecks:
     async def faults(self) -> list[Fault]:
         """Returns the faults of admission webhooks, conversion webhooks and APIServices."""
         objects = self._objects
-        # All admission webhooks of the current configurations.
+        # All admission webhooks of the current configurations. `memoized` builds the index only once for each
+        # state of the configurations.
         hooks = (await objects.review_dispatcher.configurations.refresh()).memoized(WebhookIndex).all
-        # The definition of each custom kind, whose `webhook` converts its versions. None for a built-in kind.
+        # For each of the cluster's kinds: its parsed CustomResourceDefinition, or None if it is built in. A
+        # definition's `webhook` is its conversion webhook, and `storage` is its storage version.
         definitions: list[Any] = [objects.kinds.definition(kind) for kind in objects.kinds.stored()]
         webhook_faults = await asyncio.gather(
             *(self._check_admission(each) for each in hooks if each.rules),
@@ -95,6 +98,7 @@ class ExtensionChecks:
         problem = f"{title} {_describe_failure(client, error)}. It {effect}: {_describe_writes(hook)}"
         if own_pods:
             problem += f". No new pod of it can start, because it {own_pods}"
+        # `bypass_advice` has the commands that let writes skip the webhook, so that its pods can be created.
         remedy = advice.bypass_advice(hook, error.why) if own_pods else advice.remedy(hook, error.why)
         return Fault(problem=problem, remedy=remedy, fatal=not hook.fails_open)
 
@@ -116,6 +120,7 @@ class ExtensionChecks:
         self, client: "WebhookClientConfig", review: bytes, seconds: float
     ) -> RemoteError | None:
         """Sends a review to a webhook. Returns why the webhook does not work, or None if it does."""
+        # `remote` is the store's HTTP client for calls to webhooks.
         send = self._objects.remote.send
         headers = [("content-type", "application/json")]
         bounds: dict[str, Any] = {"seconds": seconds, "limit": _ANSWER_BYTES_MAX}
@@ -127,8 +132,8 @@ class ExtensionChecks:
                 except RemoteError as error:
                     if error.why is not FailureCause.REFUSED:
                         raise
-                    # The handler may have crashed on the synthetic review and closed the connection. Any
-                    # response to a GET shows that the server is running.
+                    # REFUSED includes a connection that has ended early: the handler may have crashed on the
+                    # synthetic review. Any response to a GET shows that the server is running.
                     await send(server, "GET", path, **bounds)
                     return None
             except RemoteError as error:
@@ -139,6 +144,7 @@ class ExtensionChecks:
 
     def _recent_failure(self, hook: Hook) -> RemoteError | None:
         """Returns a recent failure of a real call, if it is of a type that the probe may not reproduce."""
+        # The store records the outcomes of its calls to each webhook.
         record = self._objects.webhooks.calls.records.get(hook.key)
         failure = record.failure if record else None
         if failure is None or failure.why not in (FailureCause.BAD_ANSWER, FailureCause.TIMEOUT):
@@ -201,6 +207,7 @@ def _describe_writes(hook: Hook) -> str:
         ]
         descriptions.append(f"{operations} of {_join_first(resources, ', ')}")
     selectors = {"namespaces": hook.selectors.namespaces, "objects": hook.selectors.objects}
+    # `everything` is true for a selector that matches any labels.
     limits = [f"{name} with {each}" for name, each in selectors.items() if not each.everything]
     return _join_first(descriptions, "; ") + (f" (only {' and '.join(limits)})" if limits else "")
 

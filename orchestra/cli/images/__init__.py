@@ -1,4 +1,7 @@
-"""The code that `push`, `up` and `image` share to build container images and to talk to registries.
+"""Code that builds container images and talks to registries, which several commands share.
+
+These are `orchestra push` (builds and uploads an image), `orchestra up` (runs a local cluster, and can build
+an application for it) and `orchestra image` (lists, pulls and removes images).
 
 The masters (control plane servers) have a built-in registry, which `masters_images.py` opens.
 `registry_access.py` pushes images to it, and finds images there and in other registries.

@@ -1,7 +1,7 @@
 """Reads the objects that `orchestra can-reach` needs, and records which of them the user may not read.
 
-That command reports whether network policies allow a connection. A missing permission does not fail it, but
-makes a verdict unknown, or adds a note to the answer.
+That command reports whether NetworkPolicies allow a connection. A missing permission does not fail it: it
+then reports that it cannot tell whether the connection is allowed, or adds a note to its answer.
 """
 
 from collections.abc import Iterable
@@ -50,7 +50,7 @@ class ReachabilityReader:
             self.api_servers = api_servers(await self.session.client.get(ENDPOINTS, *KUBERNETES_SERVICE_KEY))
 
     async def list_all_namespaces(self, kind: Kind[ObjectT]) -> list[ObjectT]:
-        """Lists a kind in all namespaces, or only in the user's own namespace if that is forbidden."""
+        """Lists a kind in all namespaces, or only in the command's current namespace if that is forbidden."""
         if kind not in self._lists:
             try:
                 self._lists[kind] = list((await self.session.client.list(kind, "")).items)

@@ -41,7 +41,7 @@ class KernelRoute(NamedTuple):
 
     @property
     def is_agent_route(self) -> bool:
-        """Whether the route's device was created by an Orchestra agent, for a pod network."""
+        """Whether Orchestra's node daemon (the agent) has created the route's device, for a pod network."""
         return self.device.startswith("orch")
 
 

@@ -1,8 +1,10 @@
-"""Lets the key-value state machine read keys at older revisions, by indexing its history of events.
+"""Lets the etcd-like key-value store read keys at older revisions, by indexing its history of events.
 
-The state machine stores only the newest version of each key. An older version is the `prev_kv` of the key's
+The store keeps only the newest record (`KeyValue`) of each key. An older record is the `prev_kv` of the key's
 first event after the requested revision. Each write and each compaction updates the index. So reading one
 page of a paginated list costs time only for the keys of that page, however long the history is.
+
+As in etcd, a record's `version` counts the writes of its key: it is 1 after a creation, and 0 for a deletion.
 """
 
 from bisect import bisect_left, bisect_right
@@ -68,7 +70,7 @@ class RevisionIndex:
     def __init__(self) -> None:
         # Each key's events, oldest first. No list is empty.
         self._by_key: dict[bytes, list[Event]] = {}
-        # The keys whose newest event is a deletion. Such a record has the version 0.
+        # The keys whose newest event is a deletion. A `KeyIndex` is a map that is sorted by key.
         self._tombstones: KeyIndex[KeyValue] = KeyIndex()
         # Every creation and every deletion of a key, to count the keys at an older revision.
         self._created = _KeyLog()
@@ -106,7 +108,7 @@ class RevisionIndex:
         self._deleted.drop(revision)
 
     def version_at(self, key: bytes, revision: int, current: KeyValue | None) -> KeyValue | None:
-        """Returns a key's version at a revision, or None if it did not exist. `current` is its newest."""
+        """Returns a key's record at a revision, or None if it did not exist. `current` is its newest."""
         changes = self._by_key.get(key, ())
         position = bisect_right(changes, revision, key=_mod_revision)
         return changes[position].prev_kv if position < len(changes) else current

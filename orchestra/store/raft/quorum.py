@@ -12,7 +12,8 @@ from orchestra.store.raft.model import Configuration
 def reached_by_majority(configuration: Configuration, reached: Mapping[int, int]) -> int:
     """Returns the highest value that a majority of the voters has reached or exceeded.
 
-    `reached` maps member ids to a log index, or to the number of a round of heartbeats. A missing member
+    `reached` maps member ids to a log index, or to the number of the last round of heartbeats that the member
+    has answered, by which a leader confirms that it still leads before it serves a read. A missing member
     counts as 0. Source: paper §5.3 (commit), §6 (joint consensus).
     """
     index = _reached_by_majority_of(configuration.voters, reached)

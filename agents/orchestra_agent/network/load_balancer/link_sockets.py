@@ -1,8 +1,9 @@
 """The raw sockets with which a node announces LoadBalancer addresses on one Ethernet interface (*link*).
 
-`speaker.py` uses them to exchange *advertisements*, by which the agents elect a node for each address, and to
-answer ARP and NDP. A *sibling* is another agent on the same machine. `Blocks` is a set of addresses, as a
-bitmap for each prefix (an address without its last byte).
+The link's *speaker* (`speaker.py`, named as in MetalLB) uses them to answer ARP and NDP, and to exchange
+*advertisements*, by which the agents elect the node that *holds* each address, and so answers for it. A
+*sibling* is another agent on the same machine. `Blocks` is a set of addresses, as a bitmap for each prefix
+(an address without its last byte).
 
 These are packet sockets, so no IP firewall interferes. Source: packet(7).
 """
@@ -27,7 +28,7 @@ from orchestra_agent.network.load_balancer.election import PING_BLOCKS, Advertis
 _READS_MAX: Final = 16
 _FRAME_BYTES: Final = 1500
 # These errors mean that the interface is busy, down or gone. They can be ignored, because every frame is sent
-# again later, and the announcer follows changes of interfaces.
+# again later, and `announcer.py`, which starts the speakers, watches for changes of interfaces.
 _TRANSIENT_ERRORS: Final = (errno.EAGAIN, errno.ENOBUFS, errno.ENETDOWN, errno.ENXIO, errno.ENODEV)
 _RTM_GETSTATS = 94
 _IFLA_STATS_LINK_64 = 1
@@ -73,8 +74,9 @@ class LinkSockets:
         """Sends an advertisement to every agent on the link."""
         for payload in advertisements.encode_advertisement(advertisement):
             self.send(arp_ndp.Frame(advertisements.ETHER_TYPE, arp_ndp.BROADCAST, payload))
-            # PING_BLOCKS marks a ping from an agent that holds no address. It only tests whether the
-            # interface of a silent holder of addresses still receives, so siblings need no copy.
+            # `blocks` normally has the sender's addresses. PING_BLOCKS instead marks a ping from an agent
+            # that holds none. A ping only tests the interface of a holder which reports that it has received
+            # no packets lately, so siblings need no copy.
             if advertisement.blocks != PING_BLOCKS:
                 self.send(
                     arp_ndp.Frame(advertisements.ETHER_TYPE, arp_ndp.BROADCAST, self._link_tag + payload),

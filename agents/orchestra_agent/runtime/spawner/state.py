@@ -1,6 +1,7 @@
-"""Serializes the spawner's state, so that another version of its code can take over (see `reexec`).
+"""Serializes the spawner's state, so that another version of its code can take over.
 
-The spawner is the node's container runtime: a separate process that is the parent of all containers.
+The spawner is the node's container runtime: a separate process that is the parent of all containers. To
+upgrade, it calls execve(2) on the other version (in `server/reexec.py`), and passes this state along.
 
 Everything that must survive an upgrade is an attribute of a `Serializable` class, and is plain data: numbers,
 text, bytes, collections, or other Serializable objects. A file descriptor is stored as its number. A new
@@ -20,6 +21,7 @@ from __future__ import annotations
 import json
 from abc import ABC, abstractmethod
 
+# This replaces `typing.TYPE_CHECKING`, to save the import of `typing`.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, ClassVar, Self

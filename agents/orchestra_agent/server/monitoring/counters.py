@@ -5,6 +5,9 @@ such as /stats/summary and /metrics/cadvisor. Each `Counters` message describes 
 or a network interface; metrics_v1.proto defines the keys of its values. A value that this machine does not
 count is left out.
 
+A *worker* is the object that runs one pod on this node. `WorkerContext` has what all workers share, such as
+the container runtime. `read` returns the text of a file, or "" if the file cannot be read.
+
 Source: the kernel's Documentation/admin-guide/{cgroup-v1,cgroup-v2}, and proc(5).
 """
 
@@ -84,6 +87,7 @@ async def read_counters(
     interfaces. SUMMARY also adds the system containers and the pods' ephemeral storage.
     """
     is_brief = detail == TOTALS
+    # The usage of each running container by the runtime's name for it, and of each pod by its uid.
     usage = await context.runtime.stats()
     found = [Counters(values=_node_counters(context.settings.data_dir))]
     # The input of `_add_details`: a message to fill in, its cgroup's name, and the folders to measure, by the
@@ -98,15 +102,18 @@ async def read_counters(
         # The pod's manifest with the allocated resources, which differ from the desired ones during a resize.
         allocated = worker.resizer.allocated()
         for state in worker.state.containers:
+            # `state.plan` has the container's settings from the manifest.
             name = state.plan.name
             # The number of the container's current start.
             run = state.run
-            if (used := usage.get(worker.runner.name(name, run))) is not None:
+            runtime_name = worker.runner.name(name, run)
+            if (used := usage.get(runtime_name)) is not None:
                 parts.append(used)
                 found.append(Counters(uid=uid, container=name, values=_totals(used)))
                 found[-1].values["started_ns"] = state.started_ns
                 _add_available(found[-1], container_limits(allocated, container_of(allocated, name)).memory)
                 folders = {
+                    # The writable layer, with the files that the container has written outside of volumes.
                     "rootfs": worker.directory.layer(name, run),
                     "logs": worker.directory.log(name, run).parent,
                 }
@@ -117,6 +124,7 @@ async def read_counters(
         found.append(Counters(uid=uid, values=_totals(*([usage[uid]] if uid in usage else parts))))
         found[-1].namespace = allocated.metadata.namespace
         found[-1].name = allocated.metadata.name
+        # `pids` only sets the limit of processes in the result, which is not needed here.
         _add_available(found[-1], limits_of_pod(allocated, pids=0).memory)
         details.append((found[-1], uid, {}))
         directories.append((found[-1], worker.directory))

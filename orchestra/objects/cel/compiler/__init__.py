@@ -1,6 +1,7 @@
 """Compiles a CEL expression to a Python function. `Environment.compile` calls the stages in this order:
 
-1. `parser` builds the syntax tree of `tree`, with the help of `chains` for very long expressions.
+1. `parser` builds the syntax tree, whose classes are in `tree`. `chains` finds where to split a long sequence
+   of operators, such as `a + b + c + ...`, which would be nested too deeply to be parsed in one piece.
 2. `checker` infers and checks the types.
 3. `literals` finds errors in constants, such as an invalid regular expression.
 4. `estimator` computes the worst-case cost.

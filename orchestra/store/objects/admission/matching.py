@@ -2,6 +2,9 @@
 
 A "form" (a `Resource`) is one API group and version in which a kind is served. With `matchPolicy:
 Equivalent`, a rule also matches a request that was made in another form of the same kind.
+
+`Attributes` describes the request, like Kubernetes' admission.Attributes. A selector's `everything` is true
+if it matches any labels.
 """
 
 from collections.abc import Iterable, Sequence
@@ -88,7 +91,7 @@ class MatchSelectors:
         # `attributes.labels` has the label maps of the new and of the old object. One match is enough.
         if not self.objects.everything and not any(map(self.objects.matches, attributes.labels)):
             return False
-        # `form.stored` is the kind of the request's object. A Namespace is matched by its own labels.
+        # `form.stored` is the kind that the form serves. A Namespace is matched by its own labels.
         is_namespace = attributes.form.stored is NAMESPACE
         if self.namespaces.everything or not (is_namespace or attributes.namespace):
             return True
