@@ -1,4 +1,4 @@
-"""The interface between a server port and its handler for plain HTTP requests, as opposed to gRPC calls.
+"""The interface between the server and its handlers for plain HTTP requests, as opposed to gRPC calls.
 
 Kubernetes' REST API, the image registry and the dashboard are such handlers. They see the same `HttpRequest`
 for HTTP/2, which our own implementation serves, and for HTTP/1.1, which aiohttp serves.

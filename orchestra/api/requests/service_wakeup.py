@@ -1,8 +1,10 @@
 """Wakes a Service that was scaled to zero, and keeps it awake during a request that this master sends to it.
 
 Orchestra can scale an idle workload to zero, and scales it up again when its Service is used. The REST API's
-proxy and the calls to webhooks go directly to pods, so they report their use to the leading master: they keep
-a `use` stream open, on which the leader sends a message once an endpoint is ready.
+proxy and the calls to webhooks go directly to pods, so they report their use to the leader (the master that
+runs the controllers). They make a streaming call with a `UseRequest`: the leader keeps the workload running
+while that call is open, and sends a message on it once an endpoint is ready. `PodStreams`, which opens the
+streams of exec and port-forward, also makes this call.
 """
 
 import asyncio
@@ -45,7 +47,8 @@ async def keep_service_awake(
                 ready.set()
 
     async def hold_at_each_leader() -> None:
-        # The master makes these calls as itself, and not as the user whose request it serves.
+        # CALLER is the context variable with the identity behind a request. The master makes these calls as
+        # itself, and not as the user whose request it serves.
         CALLER.set(MasterCaller())
         try:
             while True:

@@ -71,6 +71,7 @@ async def write_manifest(
             raise
         violations = list(error.violations)
     except (Forbidden, InternalError, TooManyRequests) as error:
+        # `error.name` is the name of the object that the error is about, if the server has set it.
         if error.name or " webhook " not in error.message:
             raise
         # A webhook's rejection does not name the object, so add the manifest's position.
@@ -99,8 +100,10 @@ async def is_kind_pending(session: Session, obj: ApiObject) -> bool:
     The server cannot make a dry run for such an object.
     """
     kind = kind_of(obj)
+    # A DefinedKind comes from a CustomResourceDefinition in the manifests.
     if not isinstance(kind, DefinedKind):
         return False
+    # `served.resource` names one version of a custom kind, as in "widgets.v1.example.com".
     return all(each.served.resource != kind.served.resource for each in await session.custom_kinds())
 
 
@@ -124,6 +127,7 @@ async def validate_locally(session: Session, loaded: LoadedManifests, obj: ApiOb
 
 def _drop_unknown(obj: ParsedObject, node: TreeNode, unknown: Sequence[Violation]) -> bool:
     """Removes unknown fields from an object. Returns whether it has removed any."""
+    # `content` is the object's JSON without apiVersion, kind and metadata.
     before = obj.content
     for violation in unknown:
         path = parse_field_path(node, violation.path)
@@ -152,6 +156,7 @@ def violation_lines(manifest: ManifestObject, violations: Sequence[Violation]) -
             (violation.path, f".{violation.path}")
         ):
             path = parse_field_path(node, violation.path)
+            # `problem` adds the file, the line and the field path to the message.
             problems.append(manifest.problem(path, _reworded(violation, node.at(path))))
     return [str(each) for each in sorted(dict.fromkeys(problems), key=lambda each: each.line)]
 
@@ -172,6 +177,7 @@ def parse_field_path(node: TreeNode, text: str) -> TreePath:
             word = max(matching_keys, key=len) if matching_keys else rest[1:].partition("]")[0]
             # A number of ten digits or more is too large for an index.
             is_index = not matching_keys and word.isascii() and word.isdecimal() and len(word) < 10
+            # A MapKey is a string that is printed as `labels[app]`, and not as `labels.app`.
             step = int(word) if is_index else MapKey(word)
             rest = rest[len(word) + 2 :]
         else:
@@ -200,6 +206,7 @@ def _reworded(violation: Violation, node: TreeNode | None) -> str:
         return message
     type_error = re.search(r": must be of type ([a-z,]+): ", message)
     if type_error and type_error[1] in _TYPES:
+        # `shown` describes a value, as in `5 (a number)`. `with_quoting_hint` appends the quoted value.
         explanation = f"expected {_TYPES[type_error[1]]}, got {shown(node.value)}"
         if type_error[1] == "string" and isinstance(node.value, int | float):
             return with_quoting_hint(f"{explanation}: put it in quotes", node)

@@ -32,6 +32,8 @@ async def _resume(state: SavedState, stop: asyncio.Event) -> int:
     # `began` is the time at which `up` was started. `progress.say` prints a line for the user.
     progress = ProgressPrinter(state["began"])
     cluster = ResumableCluster.resumed(state["cluster"], progress.say)
+    # This runs the cluster until `_maintain` ends, then stops it and prints the outcome. It passes
+    # `_maintain` the HAProxyProvider, which downloads HAProxy if the machine has none.
     return await run_and_report(cluster, progress, partial(_maintain, state, cluster, stop))
 
 
@@ -44,6 +46,7 @@ async def _maintain(
         # HAProxy is downloaded only once the cluster has its first Ingress or Gateway route.
         work.append(_provide_haproxy(cluster, haproxy))
     await first_of(stop.wait(), cluster.failed.wait(), *work)
+    # `failed` is set when the masters (the control plane's processes) do not start.
     if cluster.failed.is_set():
         raise cluster.start_error()
 
@@ -51,6 +54,7 @@ async def _maintain(
 async def _provide_haproxy(cluster: ResumableCluster, haproxy: HAProxyProvider) -> None:
     from orchestra.client import Client, Credentials
 
+    # The user who runs a master needs no credentials on that master's machine.
     async with Client(cluster.server, credentials=Credentials()) as client:
         await haproxy.run(client)
 
@@ -60,8 +64,10 @@ def main() -> int:
     state = load_state(int(sys.argv[1]))
     logging.configure(state["verbosity"])
     try:
+        # `_resume` is passed an event that SIGINT and SIGTERM set.
         return run_until_stopped(partial(_resume, state))
     except BrokenPipeError:
+        # The exit code 141, as after SIGPIPE.
         return PIPE_CLOSED
     except Exception as error:  # noqa: BLE001 - even a bug should print a message, and no traceback
         return report_error(error, "up", sys.stderr, verbose=bool(state["verbosity"]))

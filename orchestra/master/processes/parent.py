@@ -5,14 +5,18 @@ controllers and agents' sessions) and some for the API, restarts them when they 
 connection to one of them. It talks to each child over a link (`link.py`).
 
 Every EXCHANGE_SECONDS it calls each child's `exchange`. That call is a heartbeat, delivers the `MasterState`,
-and shares the `Charges`: the requests and streams that callers have used. So a caller's rate limits hold for
-the whole master and not for each process.
+and shares the `Charges`: how many requests each API caller has made, and how many streaming calls (`streams`)
+it has open. So a caller's limits hold for the whole master and not for each process. A call over a link
+raises StoreUnavailable once that link is lost.
 
-A term is one period of leadership of this master. Its guards are the comparisons that make the store reject a
-write after the term has ended.
+The masters elect one of themselves as the leader, which runs the control plane. A term is one period of
+leadership of this master. Its guards are the comparisons that make the store reject a write after the term
+has ended.
 
 `MasterParts` has this process's components. Its `live` holds the current, reloadable settings, and its
-"actors" are the statuses of supervised tasks. The `gate` is the master's access control.
+"actors" are the statuses of supervised tasks. Its `backend` has the store, the election, and the `names` and
+`addresses` of all masters. The backend's `gate` is the master's access control: `gate.usage` counts the
+charges, and `gate.keys` has the master's TLS key, the cluster's CAs, and the keys for tokens and Secrets.
 """
 
 import asyncio
@@ -75,12 +79,14 @@ class Parent:
     def __init__(
         self, parts: MasterParts, count: int, stop_local_control_plane: Callable[[], Awaitable[None]] | None
     ) -> None:
+        # The implementation of the server that listens on the master's API port.
         engine = parts.server.rpc.engine
         assert isinstance(engine, Http2Server)
         self._parts = parts
         self._backend = parts.backend
         self._engine = engine
         self._stop_local_control_plane = stop_local_control_plane
+        # CONTROLLERS is the name of the control plane's child, and STORE that of this process.
         self._names = [CONTROLLERS, *(f"api-{number}" for number in range(1, count - 1))]
         self._processes: dict[str, ChildProcess] = {}
         self._tasks = Supervisor("processes")
@@ -91,7 +97,8 @@ class Parent:
         self._control_changed = asyncio.Event()
         # Set once no control plane runs in this process.
         self._control_plane_moved = asyncio.Event()
-        # Whether all children have been ready at once, after which old connections are drained.
+        # Whether all children have been ready at once, after which this process asks its clients to
+        # reconnect.
         self._has_drained = False
         # The last term that was given to a child.
         self._last_assigned_term: LeaderTerm | None = None
@@ -111,10 +118,12 @@ class Parent:
         parts.server.all_metrics = self._all_metrics
         # From now on, collect this process's own charges, so that they can be sent to the children.
         gate.usage.unshared = Charges()
+        # A change of the cluster's keys must also wait until the children use the new keys.
         gate.keys.wait_for_processes = self._wait_for_children_keys
         parts.stop_children = self._tasks.stop
         # The HTTP server offers each new connection to `_hand_over` before it serves the connection itself.
         self._engine.divert(self._hand_over)
+        # Tell the children at once when this master loses contact with the other masters.
         self._backend.contact.on_loss.append(self.broadcast_state)
         try:
             async with self._tasks as tasks:
@@ -131,7 +140,7 @@ class Parent:
 
     async def _follow_election(self) -> None:
         """Sends the children each change of leader at once."""
-        # The store's owner reports why it has closed.
+        # The error means that the store has closed. The code that opened the store reports why.
         with contextlib.suppress(StoreUnavailable):
             while True:
                 await self._backend.election.changed()
@@ -191,7 +200,7 @@ class Parent:
     async def _move_control_plane(self, address: str) -> None:
         """Makes the child at `address` the control plane, in place of this process's or of a dead child's."""
         if self._stop_local_control_plane is not None and not self._control_plane_moved.is_set():
-            # Agents and masters that are connected here come back on new connections.
+            # Send GOAWAY, so that the agents and masters that are connected here open new connections.
             self._engine.drain_connections()
             await run_to_completion(self._stop_local_control_plane())
             # A "cold" master has no filled caches, and the election avoids it. The child has filled its
@@ -214,6 +223,7 @@ class Parent:
         def address() -> str:
             return self._control_address
 
+        # `dial_tls` returns the TLS settings with which this master calls an address.
         self._parts.server.use_control_plane_process(
             address, ControlPlaneForwarder(address, self._backend.gate.keys.dial_tls)
         )
@@ -255,11 +265,13 @@ class Parent:
         with contextlib.suppress(StoreUnavailable):
             while True:
                 term = await self._backend.election.won()
+                # Records Kubernetes Events. The guards make its writes fail once the term has ended.
                 recorder = EventRecorder(
                     parts.objects.guarded(term.guards), "master", host=parts.live.value.name
                 )
                 async with Supervisor("leader") as tasks:
                     tasks.start("events", recorder.run)
+                    # Starts the health checks and the backups, which get their data from `self.parts`.
                     self._backend.lead(tasks, recorder, self)
                     # The first task, "events", is left out: the control plane reports a task of that name.
                     parts.extra_actors = lambda: (*self._tasks.status(), *tasks.status()[1:])
@@ -287,6 +299,8 @@ class Parent:
 
     def _hand_over(self, transport: asyncio.BaseTransport, first_bytes: bytes) -> bool:
         """Hands a new connection to a child. Returns True if this process must drop it, and not serve it."""
+        # `is_secure` says whether every caller needs credentials. A child's `connections` is the socket over
+        # which it is passed connections.
         if connection_handoff.is_from_agent_or_master(first_bytes, self._backend.gate.keys.is_secure):
             control = self._processes.get(CONTROLLERS)
             # While the control plane starts, an agent's connection is queued for it only if there is no other
@@ -312,12 +326,14 @@ class Parent:
         assert backend.members is not None
         return MasterState(
             leader=backend.election.leader,
+            # Why this master has lost contact with the other masters, or "".
             problem=backend.contact.problem,
             cluster_id=backend.cluster_id(),
             addresses=backend.addresses(),
             names=backend.names(),
             members=backend.members.list_members(),
             disk_bytes_written=backend.disk_bytes_written,
+            # The cluster's address ranges for pods and Services.
             ranges=self._parts.network.ranges,
             actors=tuple(replace(each, name=f"{STORE}/{each.name}") for each in self._parts.actors()),
             control_address=self._control_address,
@@ -331,6 +347,7 @@ class Parent:
         return StartupInfo(
             settings=parts.live.value,
             keys=keys.to_message(),
+            # The names and addresses in the master's certificate.
             hosts=keys.hosts,
             port=parts.port,
             started_seconds=parts.started_seconds,
@@ -371,6 +388,7 @@ class Parent:
             # A child that has exited meanwhile uses no keys.
             with contextlib.suppress(StoreUnavailable):
                 await first_of(asyncio.shield(service.is_ready), process.link.lost.wait())
+                # "Trust" is the record of the cluster's keys.
                 await process.link.call("wait_for_trust_version", version)
 
     async def scrape_all(self) -> dict[str, Metrics]:

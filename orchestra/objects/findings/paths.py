@@ -1,8 +1,9 @@
 """The health check of the network paths between nodes.
 
-Each node's agent probes its paths to other nodes, and lists the faults in its Node condition PodNetwork. This
-module combines those reports into a few findings (a fault with its remedy) for `findings.cluster`. In the
-messages, "the tunnel" is the VXLAN tunnel that carries pod traffic where the network cannot route it.
+Each node's agent (Orchestra's kubelet) sends probe packets to other nodes, and lists the faults in its Node
+condition PodNetwork. This module combines those reports into a few findings (a fault with its remedy), which
+`cluster.py` adds to those that `orchestra doctor` and the dashboard show. In the messages, "the tunnel" is
+the VXLAN tunnel that carries pod traffic where the network cannot route it.
 """
 
 from collections import defaultdict
@@ -111,5 +112,6 @@ def _findings(fault_type: PathFaultType, reports: list[tuple[str, PathFault]]) -
         yield Finding(
             problem.format(node=worst, others=join_first_names(sorted(peers[worst])), percent=percent),
             remedy,
+            # Only a fault that keeps the whole cluster from working is fatal.
             is_fatal=False,
         )

@@ -1,4 +1,5 @@
-"""Implements the interfaces of `rpc.contract` with the library grpcio, instead of our own HTTP/2 code.
+"""Implements gRPC servers and channels with the library grpcio, instead of our own HTTP/2 code.
 
-The environment variable ORCHESTRA_RPC_ENGINE=grpcio selects it. No other package imports grpc at run time.
+`rpc/contract.py` defines their interfaces. The environment variable ORCHESTRA_RPC_ENGINE=grpcio selects this
+implementation. No other package imports grpc at run time.
 """

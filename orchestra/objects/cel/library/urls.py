@@ -1,7 +1,10 @@
 """Kubernetes' CEL library for URLs: `url()`, `isURL()` and the getters.
 
 It accepts absolute URLs and absolute paths, and parses them as Go's net/url does, with the same error
-messages. `overloads.py` explains the declarations at the end, and the `run` argument.
+messages. `Opaque` is the base class of values that have no fields in CEL, but only methods.
+
+Each CEL function first gets the `EvalRun`, which is the state of the evaluation. Its `charge_work` counts
+effort that Kubernetes' CEL cost leaves out, and ends an evaluation that has done too much.
 """
 
 import re
@@ -113,6 +116,9 @@ def _query(run: EvalRun, url: UrlValue) -> dict[str, list[str]]:
     return parameters
 
 
+# `function` and `method` take a name, the parameter types (a method's receiver first), the result type, the
+# implementation, and optionally a function that computes a call's CEL cost. `as_cel_parser` turns a parser
+# into an implementation, and `as_cel_predicate` into a test of whether a text parses.
 OVERLOADS: Final = (
     function("url", (STRING,), URL, as_cel_parser(_parse_url), first_argument_scan_cost),
     function("isURL", (STRING,), BOOL, as_cel_predicate(parse_request_uri)),

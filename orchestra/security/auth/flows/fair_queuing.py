@@ -3,7 +3,8 @@
 As in Kubernetes, a request belongs to a flow (usually one user's requests) within a priority level, and a
 seat is the permission for one request to be in progress. `Seats` limits that concurrency. `Pacing` is
 Orchestra's addition: it divides the event loop's time between the flows. Its unit is a step, which is the
-code that a request runs from one suspension to the next.
+code that a request runs from one suspension to the next. Each step is charged to one of two lanes, which are
+budgets of loop time: the main lane is for all flows, and the quick lane is for flows that use little time.
 
 `FlowControl` in `security/access/filters` calls both classes, and passes in the monotonic time in seconds.
 """
