@@ -21,7 +21,8 @@ T = TypeVar("T")
 
 # The pause before each long step on the event loop. It suffices for Raft's heartbeats and a few requests.
 _PAUSE_SECONDS: Final = 0.005
-# A worker thread that has used this much CPU time sleeps for as long. That frees the GIL for a round of Raft.
+# A worker thread that has used this much CPU time sleeps for as long. That frees the GIL, so that the event
+# loop can exchange Raft's messages with the other masters.
 _THREAD_PAUSE_SECONDS: Final = 0.05
 
 
@@ -82,6 +83,7 @@ async def compute_in_thread(work: Callable[[], T], queue_name: str) -> T:
             return await in_thread(_run_with_pauses, work, threading.get_ident())
         finally:
             account.charge(began)
+            # This schedules a release of the memory that the work has left unused.
             release_memory_soon()
 
 
@@ -95,6 +97,7 @@ def _run_with_pauses(work: Callable[[], T], loop_thread: int) -> T:
             time.sleep(_THREAD_PAUSE_SECONDS)
             since = time.thread_time()
 
+    # `yield_to_loop_thread` calls the function in this context variable.
     YIELD_HOOK.set(pause)
     return work()
 

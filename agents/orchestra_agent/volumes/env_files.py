@@ -29,6 +29,7 @@ def env_file_reader(
         if not any(v.name == volume and v.volumeSource.HasField("emptyDir") for v in pod.spec.volumes):
             raise EnvironmentFailure(f"{name}: only files in emptyDirs can provide variables")
         try:
+            # This reads the file below the volume's directory, and follows no symlink out of that directory.
             data = read_subpath(f"{spawner_root}{directory.volume(volume)}", path, _BYTES_MAX)
         except FileNotFoundError:
             return None

@@ -1,10 +1,14 @@
-"""Implements `orchestra service` on machines without systemd.
+"""Implements `orchestra service`, which keeps a master or an agent running, on machines without systemd.
 
 There, Orchestra's own supervisor process (`supervisor.py`) runs the master or agent as its child, and cron or
 OpenRC starts that supervisor at boot. The classes here run in the command line's process. They learn about
 the supervisor and its child from the supervisor's state file, and control both with signals. The state's
 fields `supervisor` and `child` identify these processes, and are "" for a process that does not run. The
 "definition file" is the cron file or the init script.
+
+The child reports through sd_notify, as it would to systemd: the state has its readiness (`is_ready`) and its
+last STATUS text (`status`). `exits` counts how often a child has exited or failed to start. A `ServiceLayout`
+has the service's `role`, "master" or "agent", and the paths of its files, including the sd_notify `socket`.
 """
 
 import fcntl
@@ -103,6 +107,7 @@ class SupervisedService(SystemService):
         if state.is_ready:
             restarts = f"restarts: {state.exits}" if state.exits else ""
             orphaned = "" if state.supervisor else "but its supervisor is gone: restart it"
+            # The texts that are not empty are appended to the status as remarks.
             return running_status(pid_of(state.child), state.status, restarts, orphaned)
         if state.child:
             return ServiceStatus(pid=0, text="starting")

@@ -3,8 +3,8 @@
 An Event reports something that happened to an object. The store deletes it after an hour. The base class in
 `strategy.py` documents each attribute and hook of a strategy.
 
-A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
-a warning, because Orchestra 0.4.0 accepted such objects.
+A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes, such as
+those through Orchestra's gRPC API, just get a warning, because Orchestra 0.4.0 accepted such objects.
 """
 
 from collections.abc import Sequence
@@ -46,6 +46,7 @@ class EventStrategy(Strategy[core.Event]):
 
     has_time_to_live = True
     allows_create_on_update = True
+    # The name need only be valid as one segment of a URL path.
     name_syntax = "path_segment"
     columns = ("LAST SEEN", "TYPE", "REASON", "OBJECT", "MESSAGE")
     wide_columns = ("SUBOBJECT", "SOURCE", "FIRST SEEN", "COUNT", "NAME")

@@ -2,6 +2,8 @@
 
 An expired reply stays in the cache as a *stale* answer, which clients get while no resolver answers. Failed
 lookups are cached briefly too. The caller passes in the current time as `now`, in seconds.
+A `DnsAnswer` is the content of a reply: its response `code`, and its sections answer (`records`), authority
+and additional.
 
 Source: RFC 2308 for negative answers, RFC 8767 for stale ones, RFC 9520 for failures.
 """

@@ -7,7 +7,11 @@ carried out now, and exits that the agent has missed are delivered.
 
 The runtime names a container `<pod uid>/<container>/<run>`, where the run counts the container's starts. A
 pod's stage is OPENING while its sandbox is being created, and CLOSING or CLOSED after its containers have
-ended.
+ended. A container has a `phase` of its own, and a `plan` with the settings from its spec. It `is_active`
+while it is starting, running or stopping.
+
+`RecoveredState` is what the runtime has kept: the checkpoints, the uids of the pods with a sandbox, the
+running containers, and the exits that no checkpoint includes yet.
 """
 
 from collections.abc import Iterator
@@ -31,6 +35,7 @@ async def recover_pods(recovered: RecoveredState, context: WorkerContext, regist
     restored_uids: set[str] = set()
     for uid, text in recovered.checkpoints.items():
         try:
+            # `backoff` has the delays of the crash-loop back-off. `ports` has the ports of each container.
             machine, pod, ports = checkpoint.load(text, context.backoff)
         except (ValueError, KeyError, TypeError) as error:
             log.error("a pod's checkpoint cannot be read, stopping the pod", uid=uid, why=error)
@@ -108,4 +113,5 @@ def _missed_events(
         # Going back one stage makes the machine close the sandbox again, which is harmless if it is closed.
         machine.state.stage = Stage.STOPPING
     elif machine.state.stage is Stage.CLOSED and machine.state.deleted:
+        # The pod does not wait for a master to confirm that it gets no more traffic.
         yield events.PodDeleted(grace_ns=0, skip_drain=True)

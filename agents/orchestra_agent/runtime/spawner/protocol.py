@@ -1,6 +1,9 @@
 """The messages between the agent and its spawner, as TypedDicts that mypy checks on both sides.
 
-The spawner is the parent process of all containers of a node, and outlives the node's agent.
+The spawner is the parent process of all containers of a node, and outlives the node's agent. It keeps each
+pod's "checkpoint", the agent's serialized state of that pod, for the next agent. The node's "lease" is a
+deadline that the masters keep extending while the agent reaches them. When it passes, the spawner kills the
+pods that must never run on two nodes at once.
 
 Import this module only under `TYPE_CHECKING`: the spawner must not load `typing`.
 
@@ -33,6 +36,8 @@ LimitValues = Mapping[LimitName, int]
 
 # The fields of `contract.VolumeMount`, as a JSON array: source, target, read_only, volume, follows_host,
 # kind, is_bidirectional, is_recursive, options. Up to version 0.4.0 a row has only the first five.
+# `volume` is the directory that the source must not leave, `follows_host` is the mount propagation
+# HostToContainer, and `kind` is the type of the volume.
 MountRow = tuple[str, str, bool, str, bool] | tuple[str, str, bool, str, bool, str, bool, bool, Sequence[str]]
 
 
@@ -103,14 +108,22 @@ class Envelope(TypedDict):
 
 
 class PodRequest(TypedDict):
-    """The request of `network`, `close` and `forget`."""
+    """The request of three operations on a pod.
+
+    `network` asks for a descriptor of its network namespace, `close` kills its processes and removes its
+    sandbox, and `forget` deletes its checkpoint.
+    """
 
     # The pod's uid.
     pod: str
 
 
 class ContainerRequest(TypedDict):
-    """The request of `kill`, `attach`, `end_input` and `acknowledge`."""
+    """The request of four operations on a container.
+
+    `kill` kills it, `attach` asks for descriptors of its streams, `end_input` closes its stdin, and
+    `acknowledge` makes the spawner forget its exit.
+    """
 
     # One run of a container, as POD_UID/CONTAINER/RUN.
     container: str
@@ -176,7 +189,8 @@ class StartOptions(TypedDict):
     agent: str
     # A running container whose PID namespace this container joins (targetContainerName), or "".
     beside: str
-    # What the root file system is made of: "node", "live", "programs" or "image" (see `contract.Root`).
+    # What the root file system is made of: "image" (the `layers`), "node" (the node's files below a writable
+    # layer), "live" (the node's files, read-only and without an overlay), or "programs" (only `shown`).
     base: str
     # The directories of the image's layers, the lowest first.
     layers: Sequence[str]
@@ -318,7 +332,8 @@ class KeepListeningRequest(TypedDict):
 class ListOptions(TypedDict):
     """`list` asks for everything that a new agent takes over."""
 
-    # As in StartOptions. Unless it is "", the spawner begins to follow this agent's unmounts.
+    # As in StartOptions. Unless it is "", the spawner from now on unmounts its own copies of the file systems
+    # that disappear from this agent's mount namespace.
     agent: str
     # Whether to test if pods can have user namespaces, which takes a fork.
     try_users: bool

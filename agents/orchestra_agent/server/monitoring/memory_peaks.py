@@ -7,9 +7,10 @@ from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read_number
 
 
 def add_peaks(pods: Iterable[PodUsage], folders: Mapping[str, str]) -> None:
-    """Sets each pod's `memory_peak_bytes`, if the kernel provides it.
+    """Sets each pod's `memory_peak_bytes`, which is 0 if the kernel does not provide it.
 
-    `folders` has the agent's top cgroup for each v1 controller, or under the key "" for cgroup v2.
+    `folders` has the directory of the cgroup that contains all pods' cgroups: for each v1 controller, or
+    under the key "" for cgroup v2.
     """
     top = folders.get("") or folders.get("memory")
     if not top:

@@ -20,7 +20,12 @@ if TYPE_CHECKING:
 
 
 class Outbound:
-    """A master's `ExtensionTransport`. `leader_changed` returns when another master becomes the leader."""
+    """Sends a master's requests to webhooks and aggregated servers, as the protocol `ExtensionTransport`.
+
+    pod_streams: opens tunnels to pods through the nodes' agents. They pass through the leader (the master
+        that runs the controllers).
+    leader_changed: returns when another master becomes the leader, which ends those tunnels.
+    """
 
     def __init__(
         self,
@@ -53,13 +58,16 @@ class Outbound:
         seconds: float,
         limit: int,
     ) -> ExtensionResponse:
-        """Sends a request and returns its whole response. See `ExtensionTransport.send`."""
+        """Sends a request for `target`, a path with a query, and returns its whole response.
+
+        Raises: RemoteError, also after `seconds` and for a body of more than `limit` bytes.
+        """
         return await (await self.pools()).send(server, method, target, headers, body, seconds, limit)
 
     async def lines(
         self, server: ExtensionServer, target: str, headers: Headers, *, seconds: float
     ) -> AsyncGenerator[bytes, None]:
-        """Yields the lines of a streamed response. See `ExtensionTransport.lines`."""
+        """Makes a GET, and yields the body's lines as they arrive, for `seconds`. Raises: RemoteError."""
         async with aclosing((await self.pools()).lines(server, target, headers, seconds)) as lines:
             async for line in lines:
                 yield line
