@@ -38,6 +38,7 @@ class ElectionService:
     """Implements the Election service. Its methods raise EtcdError and the store's errors."""
 
     def __init__(self, backend: Backend, headers: HeaderFactory, rng: RandomBits) -> None:
+        # `backend` is this master's member of the replicated store, and `rng` generates the ids of leases.
         self._rng = rng
         self._store = backend.store
         self._headers = headers
@@ -47,6 +48,7 @@ class ElectionService:
 
         A caller that disconnects before that leaves the election.
         """
+        # This grants a new lease if the request names none.
         lease = await ensure_lease(self._store, request.lease, self._rng)
         prefix = request.name + b"/"
         key = prefix + format(lease, "x").encode()
@@ -58,12 +60,14 @@ class ElectionService:
         try:
             if not result.succeeded:
                 # The caller is already a candidate with this lease, and keeps its place in the queue.
+                # This is the result of the Range above, the transaction's operation number 0.
                 existing = range_result_at(result, 0).kvs[0]
                 own_revision = existing.create_revision
                 if existing.value != request.value:
                     await self._proclaim(key, own_revision, lease, request.value)
             await wait_for_predecessors(self._store, prefix, own_revision)
         except BaseException:
+            # Withdraw the candidate: delete its key, unless that has been created again since.
             await clean_up(self._store, DeleteRange(key), guards=(created_at(key, own_revision),))
             raise
         leader = pb.LeaderKey(name=request.name, key=key, rev=own_revision, lease=lease)

@@ -5,8 +5,11 @@ permanently, its entries are removed, as kind and minikube do. When a new cluste
 clean up, the entries get the new CA certificate and credentials. Only entries that `orchestra config
 kubeconfig` has written are touched. No failure here stops the calling command: it is passed to `report`.
 
-A "master" is a control plane server. A "profile" is a private file with credentials, which an entry's
-credential plugin reads. An entry's `Origin` records which cluster it was generated for.
+`Entries` are a kubeconfig's cluster, user and context of one name. A "master" is a control plane server. A
+"profile" is a private file with credentials, which the entries' credential plugin reads.
+
+The entries' `Origin` records what they were generated from: the address of a master on this machine
+(`local_master`) or a `context` in Orchestra's own configuration file, and any `masters` that the user named.
 """
 
 import base64
@@ -61,6 +64,7 @@ async def renew_entries(cluster: KnownCluster, credentials: Credentials, report:
                 if await _is_current(old, client, masters):
                     continue
                 built = await build_entries(client, credentials, masters, old.name, origin, report)
+            # This leaves the file's current context unchanged, and returns notes for the user.
             remarks = merge_into(file, built.entries, use=False)
         except OrchestraError as error:
             report(f'warning: the context "{old.name}" in {file} may be that of an earlier cluster: {error}')
@@ -136,7 +140,7 @@ def _entries_of(cluster: KnownCluster, report: Reporter) -> Iterator[tuple[str, 
 
 
 def _guessed_origin(entries: Entries, cluster: KnownCluster) -> Origin:
-    """Version 0.5.0 recorded no origin. Its entries are recognized by their default names and servers."""
+    """Orchestra 0.5.0 recorded no origin. Its entries are recognized by their default names and servers."""
     from orchestra.cli.kubeconfig.entries import default_name
 
     profile = saved_profiles().get(_profile_path(entries))
@@ -159,11 +163,13 @@ async def _is_current(entries: Entries, client: "Client", masters: Sequence[str]
     """Whether the entries trust the CA of the client's cluster, and name a server that belongs to it."""
     profile = saved_profiles().get(_profile_path(entries))
     if (await client.whoami()).name == UNSECURED.name:
-        # The cluster has no access control and no TLS. A profile for such a cluster has `own_key`, the
-        # TLS key of its local proxy.
+        # Only a cluster without access control and TLS reports this user. Clients run a credential plugin
+        # only for a server with TLS, so a profile for such a cluster has `own_key`. That is the TLS key of a
+        # proxy on this machine, which forwards the client's requests to the masters.
         is_trusted = bool(profile.own_key) if profile else "certificate-authority-data" not in entries.cluster
     else:
         is_trusted = _trusts_one_of(entries, await client.authorities())
+    # `cluster_address` is an address that always leads to a working master, or "" if the cluster has none.
     servers = {*masters, (await client.version()).cluster_address}
     # The port of a local cluster's load balancer changes if another program has taken it.
     has_moved = not profile and is_loopback(_server(entries)) and _server(entries) not in servers

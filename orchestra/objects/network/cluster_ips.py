@@ -26,8 +26,8 @@ _MANAGED_BY: Final = "ipallocator.k8s.io"
 def addresses_of(service: core.Service | None) -> list[str]:
     """Returns the Service's cluster IPs in canonical form, which is the name of their IPAddress objects.
 
-    Version 0.3.0 stored clusterIPs without validation, so this skips invalid addresses, and keeps only the
-    first address of each IP family.
+    Orchestra 0.3.0 stored clusterIPs without validation, so this skips invalid addresses, and keeps only the
+    first address of each IP family. HEADLESS is the clusterIP "None".
     """
     if service is None or service.spec.type == "ExternalName" or service.spec.clusterIP == HEADLESS:
         return []
@@ -80,6 +80,7 @@ def set_families(errors: FieldErrors, service: core.Service, networks: Sequence[
 def why_address_forbidden(service: core.Service, address: str, ranges: ClusterRanges) -> str:
     """Returns why the Service may not have this cluster IP even if it is free, or "" if it may."""
     single = ip_network(address)
+    # `special_use` names a reserved block that the address is in, such as "loopback".
     if purpose := special_use(single):
         return f"it is a {purpose} address"
     for block in ranges.pods:

@@ -98,6 +98,9 @@ class TakenRanges:
 
 
 def doubled_range(cluster: Network, limits: Iterable[Network]) -> Network | None:
-    """Returns the supernet of twice the size of `cluster`, or None if it fits into none of `limits`."""
+    """Returns the supernet of twice the size of `cluster`, or None if it fits into none of `limits`.
+
+    The allocator calls it when the cluster's range is full. `limits` are the blocks up to which it may grow.
+    """
     has_room = any(cluster[0] in limit and limit.prefixlen < cluster.prefixlen for limit in limits)
     return cluster.supernet() if has_room else None

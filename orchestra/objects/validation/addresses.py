@@ -12,6 +12,7 @@ from orchestra.base.lazy_patterns import lazy_pattern
 
 FAMILIES = ("IPv4", "IPv6")
 # A fast path. Every pod and endpoint has an address, and `ipaddress` takes ten times as long to parse it.
+# `lazy_pattern` compiles the regular expression at its first use.
 _IPV4 = lazy_pattern(r"\.".join(["(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"] * 4))
 # Only addresses with these prefixes can be unspecified, loopback, link-local or link-local multicast.
 _SPECIAL_PREFIXES = ("0", "127.", "169.254.", "224.0.0.", ":", "f")

@@ -1,4 +1,4 @@
-"""The author of a write: the user identity that admission webhooks and policies see.
+"""The author of a write: the user identity that admission webhooks and admission policies see.
 
 The author of an API request is the authenticated caller. Orchestra's own components (controllers, the
 scheduler, the code that writes what node agents report) call the object store directly, and declare their
@@ -43,8 +43,8 @@ class Author:
     # If set, the total time for all webhooks of one write. A webhook that fails is then ignored, regardless
     # of its failurePolicy.
     webhook_budget_seconds: float | None = None
-    # Returns a context manager that a write enters while it waits for a webhook. `worker_pool.py` uses it to
-    # start another worker in the meantime.
+    # Returns a context manager that a write enters while it waits for a webhook. A controller's pool of
+    # worker tasks (`worker_pool.py`) uses it to start another task in the meantime.
     waiting: Callable[[], AbstractContextManager[object]] = nullcontext
 
 

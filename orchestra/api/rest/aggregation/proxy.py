@@ -42,11 +42,14 @@ async def forward(
     CURRENT_FLOW_ACCOUNT.get().release_seat()
     try:
         # `for_user` selects a pool of connections apart from those for the master's availability checks.
+        # UNARY_SECONDS_MAX is the timeout of an ordinary API call. For a stream it covers only the wait for
+        # the response's headers.
         async with pools.exchange(
             aggregated_server(service), outbound, UNARY_SECONDS_MAX, is_stream=is_stream, for_user=True
         ) as connection:
             await _relay_response(request, connection)
     except RemoteError as error:
+        # Once the response to the client has begun, its status can no longer report the error.
         if request.has_begun:
             raise ConnectionAbortedError("the response was cut off") from error
         name = service.metadata.name
@@ -72,6 +75,7 @@ def identity_headers(user: User) -> Headers:
 async def _outbound_request(call: RestCall) -> OutboundRequest:
     """Builds the request to the extension server from the client's. Raises: BadRequest."""
     request = call.request
+    # `call.target` is the parsed URL, and `request.target` is its text as the client has sent it.
     target = call.target
     path = request.target.partition("?")[0]
     if {".", ".."} & set(unquote(path).split("/")):
@@ -91,10 +95,12 @@ async def _outbound_request(call: RestCall) -> OutboundRequest:
         # Drop identity headers that the client has forged. Some servers treat an underscore like a dash.
         if name not in dropped and not name.replace("_", "-").startswith("x-remote-")
     ]
+    # `CALLER` is a context variable with the authenticated client of the current request.
     headers += identity_headers(CALLER.get().user)
     if upgrade:
         headers.append(("connection", "Upgrade"))
     query = f"?{target.query.raw}" if target.query.raw else ""
+    # Whether the request may be retried, because it does no harm if the server gets it twice.
     is_repeatable = request.method in ("GET", "HEAD") and is_buffered and not upgrade
     return OutboundRequest(
         request.method,
@@ -119,6 +125,7 @@ async def _relay_response(request: HttpRequest, connection: HttpConnection) -> N
     try:
         if connection.status == 101:
             # The protocol was switched, as to WebSocket: copy bytes in both directions from now on.
+            # `early_bytes` were read together with the headers, and `tls` is the byte stream to the server.
             await splice(request, connection.headers, connection.early_bytes, connection.tls)
             return
         await request.begin(connection.status, end_to_end_headers(connection.headers))

@@ -2,6 +2,9 @@
 
 It counts a namespace's objects once when a quota appears or its spec changes. Afterwards it applies only the
 changes that the informers report, so a reconcile need not read all objects again.
+
+`iterate_time_sliced` and `run_time_sliced` go through a list and a generator, and let other tasks run between
+the steps. `latest(old, new)` is the new state of an object, or the old one after a deletion.
 """
 
 from dataclasses import field
@@ -31,7 +34,8 @@ class _KindUsage:
     """The usage of one quota by the objects of one kind."""
 
     cache: Informer
-    # The running sum of the usage.
+    # The running sum of the usage. Its `count(old, new)` replaces an object's old usage by the new one, and
+    # its `size` is the number of counted objects.
     tally: quotas.UsageTally
     # The names of the objects that the initial count has not reached yet, as an ordered set.
     uncounted: dict[str, None]
@@ -79,6 +83,7 @@ class QuotasReconciler:
         cache = self._context.informers.of(kind)
         if cache not in self._subscribed:
             self._subscribed.add(cache)
+            # The handler is not called for the objects that are already cached.
             cache.subscribe(self._changed, replays=False)
         return cache
 
@@ -109,6 +114,7 @@ class QuotasReconciler:
         # For each kind, the next time at which a terminating pod stops counting, or None.
         expiries_ns = []
         object_count = 0
+        # `stored` returns all kinds that the store holds, both built-in and custom.
         for kind in quotas.kinds_counted(quota, self._context.objects.kinds.stored()):
             cache = self._cache(kind)
             await cache.wait_revision(int(quota.metadata.resourceVersion))

@@ -2,7 +2,8 @@
 
 Source: Kubernetes' ValidateEnv and ValidateEnvFrom.
 
-A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+A *lenient* error rejects only a strict write, such as a REST request. Any other write succeeds with a
+warning, so that objects which Orchestra 0.4.0 accepted keep working.
 `with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
 The checks in `names` return an error message, or None if the text is valid.
 """
@@ -79,6 +80,7 @@ def _validate_file_key_ref(
     errors: FieldErrors, file: core.FileKeySelector, path: str, volumes: Mapping[str, str]
 ) -> None:
     errors.require_fields(path, file, "volumeName", "path", "key")
+    # The check returns a message if the path is absolute or contains "..".
     if names.local_path(file.path):
         errors.invalid(f"{path}.path", file.path, "must be a path inside the volume")
     if file.volumeName and file.volumeName not in volumes:
