@@ -1,3 +1,3 @@
-"""resource.k8s.io/v1 messages."""
+"""The protobuf messages of resource.k8s.io/v1, the API of dynamic resource allocation."""
 
 from orchestra.pb.resource_v1_pb2 import *

@@ -1,6 +1,7 @@
-"""The interface through which the services of etcd's API use the local member of the masters' Raft group.
+"""The interface through which Orchestra's implementation of etcd's API uses the local Raft member.
 
-`orchestra.store.replication.member.Member` implements it.
+Orchestra does not run etcd. Each master (control-plane server) is a member of a Raft group that replicates
+Orchestra's own key-value store. `orchestra.store.replication.member.Member` implements the interface.
 """
 
 from collections.abc import AsyncIterator, Sequence
@@ -56,7 +57,7 @@ class Backend(Protocol):
 
     @property
     def store(self) -> LocalStore:
-        """The member's store."""
+        """This member's replica of the key-value store."""
         ...
 
     @property

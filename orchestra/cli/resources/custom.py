@@ -1,4 +1,4 @@
-"""Loads manifests that may contain custom resources, for the verbs that take -f.
+"""Loads manifests that may contain custom resources, for the commands (verbs) that take -f, such as `apply`.
 
 `files.load` returns a custom object as a plain dictionary, because its kind is unknown. This module looks the
 kind up, in the CustomResourceDefinitions among the same manifests or on the server, and replaces the
@@ -46,13 +46,17 @@ class DefinedKind(CustomKind):
                 subresources=["status"] if version.subresources.HasField("status") else [],
             )
         )
+        # The version's schema, against which `local_schemas.py` validates objects without a server.
         self.props = version.schema.openAPIV3Schema
 
 
 async def load_with_custom_kinds(
     session: Session, names: Sequence[str], **load_options: Any
 ) -> LoadedManifests:
-    """Loads manifests with `load`, and resolves the kinds of custom objects, asking the server if needed."""
+    """Loads manifests with `load`, and resolves the kinds of custom objects, asking the server if needed.
+
+    `session` is this run of the command line, with its options and its client. `names` are the values of -f.
+    """
     loaded = load(names, recursive=getattr(session.options, "recursive", False), custom=True, **load_options)
     if needed_types := {_api_version_and_kind(obj) for obj in loaded.objects if isinstance(obj, dict)}:
         aggregated: Sequence[str] = ()
@@ -90,7 +94,7 @@ def resolve_custom_objects(
     """Replaces each dictionary in `loaded.objects` by a ParsedObject, or removes it and records an error.
 
     `remedy` is the advice in the error for a kind that is not in `kinds`. `aggregated` has the API versions
-    of aggregated API servers, which get other advice.
+    of aggregated API servers. This command line does not support them, so the advice is to use kubectl.
     """
     by_type = {(kind.api_version, kind.kind): kind for kind in reversed(kinds)}
     objects = []
@@ -101,6 +105,7 @@ def resolve_custom_objects(
             if (kind := by_type.get(_api_version_and_kind(obj))) is None:
                 version = obj["apiVersion"]
                 advice = use_kubectl_hint([version]) if version in aggregated else remedy
+                # KINDS has the built-in kinds.
                 loaded.problems.append(_unknown_type_error(found, [*KINDS, *kinds], advice))
                 continue
             obj = custom_object(kind, obj)
@@ -121,7 +126,11 @@ def _api_version_and_kind(manifest: dict[str, Any]) -> tuple[str, str]:
 
 
 def _unknown_type_error(found: ManifestObject, kinds: Sequence[Kind], remedy: str) -> str:
-    """Returns the error for a manifest whose type is not served, with a suggestion if there is one."""
+    """Returns the error for a manifest whose type is not served, with a suggestion if there is one.
+
+    `nearest` returns the most similar of some words, or None. `found.problem` locates a message at the file
+    and line of one of the manifest's fields.
+    """
     api_version, name = _api_version_and_kind(found.data)
     group = api_version.partition("/")[0]
     same_name_kinds = [kind for kind in kinds if kind.kind == name]

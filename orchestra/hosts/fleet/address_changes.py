@@ -1,11 +1,13 @@
 """Repairs a cluster after its masters' machines have got new IP addresses, for example from DHCP.
 
-`orchestra fleet up` calls it. Masters (the control plane) know each other by address, and agents (one on each
-node) remember the masters' addresses. Both are restarted over SSH with a temporary flag in their settings
-that gives them the new addresses.
+`orchestra fleet up`, which installs a cluster on the hosts that an inventory file lists, calls it. Masters
+(the control plane) know each other by address, and agents (one on each node) remember the masters' addresses.
+Both are restarted over SSH with a temporary flag in their settings that gives them the new addresses. MASTER
+and AGENT name these two services of a host, and `configure` writes a service's settings file.
 
-`fleet.working` is the hosts on which this command has not failed so far. A host's `installed` describes the
-installation that is on the host now, and its `desired_*` methods return what the inventory asks for.
+`fleet.remotes` has all hosts, and `fleet.working` those on which this command has not failed so far. A host's
+`installed` describes the installation that is on the host now, and its `desired_*` methods return what the
+inventory asks for. `has_joined` says whether the host's master or agent has joined the cluster.
 """
 
 from orchestra.base.addresses import API_PORT, PEER_PORT, host_port
@@ -23,6 +25,7 @@ async def readdress_masters(fleet: FleetOperation) -> bool:
     They restart together, because the health of none can be checked until a majority is back.
     """
     moved = [each for each in fleet.working if each.has_moved]
+    # PEER_PORT carries the Raft traffic between masters.
     peers = [f"{each.name}={host_port(each.address, PEER_PORT)}" for each in _working_masters(fleet)]
 
     async def restart(remote: RemoteHost) -> None:
@@ -39,6 +42,7 @@ async def readdress_masters(fleet: FleetOperation) -> bool:
         await remote.restart(MASTER)
 
         async def why_not() -> str:
+            """Returns what is still wrong, or "" once the master is back with its new address."""
             await fleet.cluster.wait_until_in_cluster(remote.name, MASTER)
             is_known = (await fleet.cluster.get_members())[remote.name].address == address
             return "" if is_known else "the cluster does not have its new address"

@@ -135,6 +135,7 @@ class PortReservations:
         """Reserves a port. Returns False if an agent on this machine has already reserved it."""
         if port in self._reserved:
             return False
+        # This binds the abstract Unix socket, or returns None if its name is taken.
         lock = try_lock_name(f"orchestra-port-{port}")
         if lock is None:
             return False
@@ -165,6 +166,7 @@ class PortReservations:
 
 def _is_free(address: str, port: int, protocol: str) -> bool:
     # Both wildcard addresses are checked, because a program that listens on [::] accepts IPv4 too.
+    # `bind_error` tries to bind, and returns the errno, or 0 on success.
     errors = {bind_error(host, port, protocol) for host in (address, *_WILDCARD_ADDRESSES)}
     # Other errors are not about the port: the machine may have no IPv6, or may briefly lack the address.
     return errors.isdisjoint((errno.EADDRINUSE, errno.EACCES))

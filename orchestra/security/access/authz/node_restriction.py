@@ -1,9 +1,9 @@
 """Confines a node's credential to its own objects, as Kubernetes' admission plugin NodeRestriction does.
 
-`admission/plugins.py` calls `write_refusal` for each write by a node, on every API, and `authorizer.py` calls
-`is_bound` for the Node authorizer. Orchestra's own agents write only through their session (one long gRPC
-stream), which has its own checks in `control/agents`, so this module is loaded on demand. Token requests are
-checked in `api/requests/tokens.py`.
+`admission/plugins.py` calls `write_refusal` for each write by a node, through REST or gRPC, and
+`authorizer.py` calls `is_bound` for the Node authorizer. Orchestra's own agents (the node daemons) write only
+through their session (one long gRPC stream), which has its own checks in `control/agents`, so this module is
+loaded on demand. Token requests are checked in `api/requests/tokens.py`.
 
 In a `Request`, `obj` is the new object and `old` is the stored one, or None for a create. `existing` is `old`
 where that cannot be None. `same` compares two messages as Kubernetes would.
@@ -34,14 +34,15 @@ if TYPE_CHECKING:
 _KUBELET_SIGNERS: Final = ("kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet")
 # The fields of a PersistentVolumeClaim's status that a node writes when it has resized the volume.
 _RESIZE_FIELDS: Final = ("capacity", "conditions", "allocatedResources", "allocatedResourceStatuses")
-# The masters keep their own records of a node in these annotations.
+# The masters (the control-plane servers) keep their own records of a node in annotations with this prefix.
 _MASTERS_PREFIX: Final = "orchestra.dev/"
 
 
 def is_bound(cache: Callable[[Kind], Informer[Any]], node: str, attributes: Attributes) -> bool:
     """Whether the named object is bound to a node, or one of the node's pods uses it.
 
-    `cache` returns the informer of a kind.
+    `attributes` are those of the request to authorize, and name the object. `cache` returns the informer of a
+    kind.
     """
     kind = kinds.BY_PLURAL[attributes.resource]
     namespace = attributes.namespace
@@ -74,6 +75,7 @@ def _uses(pod: core.Pod, kind: Kind, name: str) -> bool:
         named = (each.resourceClaimName for each in pod.spec.resourceClaims)
         generated = (each.resourceClaimName for each in pod.status.resourceClaimStatuses)
         return name in (*named, *generated)
+    # These are the ConfigMaps and Secrets that the pod refers to, as pairs such as ("secret", NAME).
     return (kind.singular, name) in config_references(pod)
 
 
@@ -133,6 +135,7 @@ def _node_refusal(node: str, request: Request[core.Node]) -> str:
         if list(new.metadata.ownerReferences) != list(old.metadata.ownerReferences):
             return f'node "{node}" is not allowed to modify ownerReferences'
     changed = _changed_keys(new.metadata.labels, old.metadata.labels)
+    # A restricted label is one that only an administrator may set, such as most in Kubernetes' domains.
     if labels := ", ".join(filter(is_restricted_node_label, changed)):
         if request.operation is CREATE:
             return f'node "{node}" is not allowed to set the following labels: {labels}'
@@ -232,6 +235,7 @@ def _signing_request_refusal(node: str, request: "certificates.CertificateSignin
         common_names = parse_certificate_request(request.spec.request).names
     except ValueError as problem:
         return f"unable to parse csr: it {problem}"
+    # NODE_PREFIX is "system:node:".
     if common_names == (NODE_PREFIX + node,):
         return ""
     return f"can only create a node CSR with CN={NODE_PREFIX}{node}"

@@ -1,8 +1,11 @@
 """What a container's process does between fork and exec, like `runc init`.
 
 It enters the pod's namespaces, builds the root file system, joins its cgroups, drops privileges and executes
-the program. Commands in a running container take the same path, but enter its root instead of building one.
-The parent is the spawner, which has one thread, so Python may run in its forked child.
+the program. A "command" is a further process in a running container, as for `kubectl exec`. It takes the same
+path, but enters the container's root instead of building one.
+
+The parent is the spawner, the agent's helper process that starts all containers. It has one thread, so Python
+may run in its forked child. To start containers faster, it "preforks" children before they are needed.
 """
 
 from __future__ import annotations
@@ -98,8 +101,9 @@ def _enter_directory(directory: str, *, may_be_denied: bool) -> bool:
 def begin(node: NodeRootfs | None, config: ProcessConfig) -> None:
     """Takes the first steps, which do not depend on the pod, so that a preforked process can take them early.
 
-    `node` is None for a process that builds no root file system. Of `config`, only the keys `base` and
-    `security` are read. Raises: OSError.
+    `node` has what the root file systems of all containers share, and is None for a process that builds none.
+    Of `config`, only the keys `base` (whether the root is an image or the node's files) and `security` are
+    read. Raises: OSError.
     """
     _reset_signals()
     os.setsid()
@@ -133,7 +137,7 @@ def run(
     # begin: takes the first steps. A preforked process, which has taken them already, passes its own.
     # users: the pod's user namespace, if it has one and this process is not in it yet.
     # The current step, which a failure's report names.
-    stage = "prepare"
+    step = "prepare"
     try:
         security = security_of(config)
         # Not None if this process builds a root file system.
@@ -142,13 +146,13 @@ def run(
         process_tags.set_tag(tag)
         streams.use(*stdio)
         if security["apparmor"]:
-            stage = "appArmorProfile"
+            step = "appArmorProfile"
             apparmor.confine_next_program(security["apparmor"])
-        stage = "namespaces"
+        step = "namespaces"
         for fd, kind in namespaces:
             syscalls.setns(fd, kind)
         if new_root_base is not None and pod is not None:
-            stage = "volumes"
+            step = "volumes"
             if users is None:
                 volumes = rootfs.build(new_root_base, pod, config)
             else:
@@ -167,41 +171,47 @@ def run(
             syscalls.setns(mount_namespace, syscalls.CLONE_NEWNS)
         elif new_root_base is not None:
             rootfs.enter(new_root_base, volumes)
+        # If set, this process creates its terminal itself, in the container's /dev/pts.
         if config["own_terminal"]:
-            stage = "terminal"
+            step = "terminal"
             streams.use_own_terminal()
-        # Through /proc/self/fd, an image's working directory or program could lead to the host's files.
+        # Through /proc/self/fd, an image's working directory or program could lead to the host's files. So
+        # close all descriptors but stdio, `status_fd` and those that `users.enter` needs.
         close_others(status_fd, *(users.descriptors(config) if users else ()))
         # Whether the container runs an image, and not a program among the node's files.
         of_image = security["of_image"]
         if pod is not None and stdio[0] < 0:
             _use_own_null(as_pipe=of_image and mount_namespace >= 0)
-        stage = "user"
+        step = "user"
+        # This fills in a missing user and group from the image's USER. It does not switch to them yet.
         privilege.use_image_user(security)
         if users is not None:
+            # The user namespace must map the container's user and groups.
             users.check_ids(security)
-        stage = "working directory"
+        step = "working directory"
         directory = config["cwd"] or "/"
         if new_root_base is not None:
+            # `node_ids` translates the container's user and group to the ids outside of the user namespace.
             owner = users.node_ids(security) if users else (security["user"], security["group"])
             make_working_directory(directory, *owner)
             rootfs.make_read_only(new_root_base, config)
         if users is not None:
-            stage = "user namespace"
+            step = "user namespace"
             users.enter(config, has_made_root=new_root_base is not None)
-            stage = "working directory"
+            step = "working directory"
         # On NFS, root may be denied a directory that the container's user can enter.
         is_entered = _enter_directory(directory, may_be_denied=True)
         _raise_open_files_limit()
         if config["security"]:
-            stage = "security context"
+            step = "security context"
+            # This switches to the container's user, drops privileges and installs the seccomp filter.
             privilege.restrict(security, config["seccomp_filter"])
             # A change of user clears this setting: see prctl(2).
             syscalls.set_parent_death_signal(signal.SIGKILL)
         if not is_entered:
-            stage = "working directory"
+            step = "working directory"
             _enter_directory(directory, may_be_denied=False)
-        stage = "exec"
+        step = "exec"
         argv = config["argv"]
         environment = config["env"]
         # Like runc, this also replaces an empty HOME in the container of an image.
@@ -213,7 +223,7 @@ def run(
     except BaseException as error:  # noqa: BLE001 - the spawner reports every failure to the agent
         number = error.errno if isinstance(error, OSError) else 0
         text = (error.strerror if isinstance(error, OSError) else None) or str(error) or type(error).__name__
-        failure: ErrorDetails = {"stage": stage, "errno": number or 0, "error": text}
+        failure: ErrorDetails = {"stage": step, "errno": number or 0, "error": text}
         with contextlib.suppress(OSError):
             os.write(status_fd, json.dumps(failure).encode())
     finally:

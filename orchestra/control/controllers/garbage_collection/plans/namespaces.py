@@ -57,7 +57,7 @@ class NamespacePlan:
 
     # The kinds whose objects are to be deleted.
     delete: tuple[Kind, ...] = ()
-    # Whether to remove the namespace's finalizer.
+    # Whether to remove FINALIZER, which is "kubernetes", from the namespace's spec.finalizers.
     finalize: bool = False
 
 

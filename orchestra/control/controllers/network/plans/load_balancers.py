@@ -1,7 +1,7 @@
 """Chooses the IP addresses of a LoadBalancer Service, for the controller in `network.load_balancers`.
 
-These are pure functions. The *pool* is the set of addresses from the masters' flag `--load-balancer-pool`. It
-consists of *spans*, each of which is a pair of a first and a last address.
+These are pure functions. The *pool* is the set of addresses from the control plane's flag
+`--load-balancer-pool`. It consists of *spans*, each of which is a pair of a first and a last address.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -59,7 +59,8 @@ def has_foreign_ingress(service: core.Service, own_spans: Sequence[Span]) -> boo
 def plan(service: core.Service, pool: PoolObserved) -> tuple[list[Address], str]:
     """Returns an address for each of the Service's IP families, and the reason if a family gets none.
 
-    The Service keeps a current address if that is still in the pool and no other object has priority for it.
+    The Service keeps a current address if that is still in the pool, and `pool.other_user_of` names no other
+    object for it.
     """
     spec = service.spec
     versions = [6 if family == "IPv6" else 4 for family in spec.ipFamilies]
