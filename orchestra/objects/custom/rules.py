@@ -32,6 +32,7 @@ def with_status_of(content: bytes, source: bytes) -> bytes:
 
 
 def _parse_content(content: bytes) -> dict[str, Any]:
+    # `large_json` is like `json`, but does not hold the GIL for the whole of a large document.
     parsed: dict[str, Any] = large_json.loads(content or b"{}")
     return parsed
 
@@ -44,7 +45,10 @@ def violations(
     status_only: bool,
     warnings: list[str],
 ) -> list[Violation]:
-    """Validates an object against its schema and its scale subresource. Warnings are added to `warnings`."""
+    """Validates an object against its schema and its scale subresource. Warnings are added to `warnings`.
+
+    `old` is None for a create. `status_only` is set for a write to the status subresource.
+    """
     document = _document_for_schema(new)
     errors = form.schema.validate(
         document,
@@ -52,19 +56,21 @@ def violations(
         status_only=status_only,
         warnings=warnings,
     )
+    # `form.scale` has the paths of the fields that the scale subresource exposes, such as the replicas.
     if form.scale is not None:
         errors += form.scale.violations(document, status_only=status_only)
     return errors
 
 
 def _document_for_schema(obj: "custom.CustomObject") -> dict[str, Any]:
-    """Returns the JSON that a schema can restrict: the whole object, but of the metadata only the names."""
+    """Returns the JSON that a schema can restrict. Of the metadata, that is only name and generateName."""
     metadata = {name: value for name in ("name", "generateName") if (value := getattr(obj.metadata, name))}
     return {"apiVersion": obj.apiVersion, "kind": obj.kind, "metadata": metadata, **content_of(obj)}
 
 
 def finalizer_warnings(new: "custom.CustomObject", old: "custom.CustomObject | None") -> list[Violation]:
     """Warns about each new finalizer without a slash. For built-in kinds, such a finalizer is an error."""
+    # STANDARD_FINALIZERS are Kubernetes' own, such as "orphan", which need no slash.
     added = set(new.metadata.finalizers).difference(
         STANDARD_FINALIZERS, old.metadata.finalizers if old else ()
     )

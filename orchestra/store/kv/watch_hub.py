@@ -1,6 +1,8 @@
 """The watches of the key-value store: delivers each change of a key to the watches whose range contains it.
 
-`LocalStore` uses it on its state machine's history, and `EtcdStore` on its buffer of etcd's recent changes.
+Both implementations of the store use it: `LocalStore` (Orchestra's own) on its state machine's history, and
+`EtcdStore` (a client of an external etcd) on its buffer of etcd's recent changes. Revisions, compaction,
+`range_end` and `prev_kv` mean the same as in etcd's API. The "hub" is the `WatchHub`, which has all watches.
 
 A watch is a position in the history, not a queue, so slow readers use no extra memory. A write costs one
 dictionary lookup for its key and one for each distinct length of the watched prefixes, however many watches
@@ -55,7 +57,7 @@ class WatchSource(Protocol):
 
 
 class HistoryWatch:
-    """One watch, which implements the `Watch` protocol.
+    """One watch, which implements the store's `Watch` protocol: an asynchronous iterator of batches.
 
     A task that serves many watches passes the callback `ready` and calls `take`, instead of iterating.
     `ready` is called when `take` has a batch, and is called again only after that batch has been taken.

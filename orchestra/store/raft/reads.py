@@ -3,13 +3,16 @@
 The leader notes its commit index, the "read index", and broadcasts a numbered round of heartbeats. When a
 majority has answered that round, it knows that it was still the leader, and returns the index. A follower
 forwards its reads to the leader. With the setting `lease_reads`, the leader skips the round while it has a
-recent confirmation.
+"lease": a confirmation so recent that no other leader can have been elected since.
 
-`RaftCore` and `output.py` call these functions, and `state.ReadIndexState` documents the queues. Results are
-collected in `answers`, where an index of None means that the read has to be requested again. Source: Ongaro's
-Raft thesis, §6.4 (read index) and §6.4.1 (leases).
+`RaftCore` and `output.py` call these functions. The queues are in `state.reads`. On the leader, a read is
+`waiting` for the next round, and then `confirming` until a majority has answered that round. On a follower,
+it is in `to_forward`, and then in `forwarded` until the leader responds. Results are collected in `answers`
+as `ReadState(id, index)`, where an index of None means that the read has to be requested again. Source:
+Ongaro's Raft thesis, §6.4 (read index) and §6.4.1 (leases).
 
-`state.node` is this member's id, and `frm` is the id of a message's sender.
+`state.node` is this member's id, and `frm` is the id of a message's sender. NO_NODE is the id of no member.
+In the leader's queues, it stands in place of the sender for the leader's own reads.
 """
 
 from orchestra.store.raft.model import (
@@ -74,6 +77,7 @@ def handle_heartbeat_response(state: RaftState, message: HeartbeatResponse) -> N
         return
     reads.acknowledged_rounds[message.frm] = message.round
     rounds = {**reads.acknowledged_rounds, state.node: reads.round}
+    # This is the highest round that a majority of the voters has answered.
     confirmed_round = reached_by_majority(state.log.configuration, rounds)
     if reads.confirming and confirmed_round >= reads.confirming_round:
         confirmed_reads, reads.confirming = reads.confirming, []
@@ -110,6 +114,7 @@ def flush_reads(state: RaftState) -> None:
         reads.to_forward = []
     if not reads.waiting or not state.has_committed_own_term:
         return
+    # This member is the sole voter if its own vote is a majority.
     is_sole_voter = vote_result(state.log.configuration, {state.node: True})
     if is_sole_voter or _has_lease(state):
         waiting, reads.waiting = reads.waiting, []
@@ -123,7 +128,8 @@ def flush_reads(state: RaftState) -> None:
 
 
 def _has_lease(state: RaftState) -> bool:
-    # During a leadership transfer, another member may be elected before the lease ends (thesis §6.4.1).
+    # During a leadership transfer (to `transferee`), another member may be elected before the lease ends
+    # (thesis §6.4.1). `check_quorum` is the setting that etcd's Raft calls CheckQuorum.
     settings = state.settings
     return (
         settings.lease_reads

@@ -1,6 +1,7 @@
 """Tracks which NetworkPolicies select each pod of the node, and builds the nftables table's desired state.
 
-`enforcer.py` uses it. The catalog has the policies that the master has sent. This module does no I/O.
+`enforcer.py` uses it. The catalog has the policies that the master has sent, and the addresses of their peers
+(the pods that their rules select). Its `version` changes with the policies. This module does no I/O.
 """
 
 from collections.abc import Iterable, Iterator
@@ -18,9 +19,9 @@ class PodPolicyEntry:
 
     pod: core.Pod
     # The offset of its address in the node's pod CIDR. It is None until the pod has an address, and 0 if the
-    # pod has ended up in the node's network anyway.
+    # pod has been started with the node's own address although it has no `hostNetwork`.
     number: int | None
-    # None if no policy selects the pod.
+    # The policies that select the pod, together with its named ports. None if no policy selects it.
     policies: PodPolicies | None
     # Whether `policies` is frozen. A pod is pinned once the master has deleted it: it may still be running,
     # but the master no longer sends its policies.
@@ -92,6 +93,7 @@ class SelectedPods:
         pods = {entry.number: policies for entry, policies in self.all_selected() if entry.number}
         if self._ranges is None:
             pinned = (selecting.policies for entry, selecting in self.all_selected() if entry.is_pinned)
+            # `policy.rules` has the rules by direction, and `rule.ranges` is "" for a rule without ipBlocks.
             self._ranges = {
                 rule.ranges: policy.namespace
                 for policy in chain(self._catalog.policies(), *pinned)

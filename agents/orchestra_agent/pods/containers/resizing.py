@@ -1,10 +1,11 @@
 """In-place resize: changes the limits of a pod's cgroups, and restarts containers whose resizePolicy says so.
 
-Each pod's worker has one `PodResizer`. The worker calls `sync` when the manifest changes or a container
-starts or ends, and `before_start` is called before each run (each start of a container). The decisions are in
-`pod_model/lifecycle/resize.py`. A container's resources are first desired (in the manifest), then allocated
-(granted by the node), and finally applied (in force in its cgroup). A container's `plan` has its settings,
-such as its name.
+Each pod's worker (the task that runs the pod on this node) has one `PodResizer`. The worker calls `sync` when
+the manifest (the Pod object) changes or a container starts or ends, and `before_start` is called before each
+run (each start of a container). The decisions are in `pod_model/lifecycle/resize.py`. A container's resources
+are first desired (in the manifest), then allocated (granted by the node), and finally applied (in force in
+its cgroup). `with_amounts` returns the pod with its allocated or its applied requests and limits. A
+container's `plan` has its settings, such as its name.
 
 The kernel dictates the order of the changes. With cgroup v1 it refuses a pod's CPU quota that is below that
 of one of its containers. So the pod's limits are raised first, then the limits of the running containers
@@ -35,6 +36,8 @@ _RETRY_S = 5.0
 class PodResizer:
     """Allocates and applies the resources in one pod's manifest, once the node has room for them.
 
+    state: the node's record of the pod and its containers, which also has the progress of a resize.
+    context: what the workers of all pods share, such as the container runtime and the agent's settings.
     send: delivers an event to the pod's state machine.
     spawn: runs a coroutine as a background task of the pod's worker.
     on_change: called when the allocation or the progress of a resize may have changed.
@@ -89,7 +92,7 @@ class PodResizer:
             # This avoids an endless loop: each status report of a finished pod retries all deferred resizes,
             # and each retry reports the pod's status again.
             return
-        # The condition is (type, reason, message).
+        # The pod's condition PodResizePending is stored as (type, reason, message).
         if self._state.resize_condition is not None and self._state.resize_condition[1] == "Deferred":
             self._spawn(self.sync())
 
@@ -113,6 +116,7 @@ class PodResizer:
     def _allocate(self) -> None:
         pod = self.pod
         state = self._state
+        # `resources_for` returns the node's allocatable resources, and the requests of all other pods.
         refusal = resize.check_resize(pod, self.allocated(), self._context.resources_for(pod.metadata.uid))
         if refusal is not None:
             condition = (resize.PENDING, refusal.reason, refusal.message)
@@ -129,6 +133,7 @@ class PodResizer:
         state.resize_error = ""
         self.requests = pod_amounts(pod.spec)
         self._on_change()
+        # The new allocation may make room for the deferred resize of another pod.
         self._context.pod_resized()
 
     async def _apply(self) -> None:
@@ -139,6 +144,7 @@ class PodResizer:
         try:
             is_complete = await self._change_limits()
         except RuntimeLost:
+            # The runtime has ended, and all containers with it, so a retry would not help.
             raise
         except RuntimeFailure as error:
             state.resize_error = str(error)
@@ -159,10 +165,13 @@ class PodResizer:
         state = self._state
         after = self.allocated()
         pids = self._context.settings.pod_pids_max
+        # `state.pod_limits` has the current limits of the pod's cgroup during a resize, and is None
+        # otherwise.
         if state.pod_limits is None:
             before = limits_of_pod(resize.with_amounts(self.pod, state, applied=True), pids)
             state.pod_limits = (before.cpu_request, before.cpu_limit, before.memory)
         wanted = limits_of_pod(after, pids)
+        # Until the containers are resized, the pod has the higher of each old and new limit.
         await self._set_pod_limits(resize.looser_limits(ResourceLimits(*state.pod_limits, pids), wanted))
         for container_state in state.containers:
             if not self._has_limits(container_state):

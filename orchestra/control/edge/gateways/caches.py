@@ -1,7 +1,8 @@
 """Runs informers that cache whole objects of the Gateway API.
 
-The leader's shared informers keep only the metadata of custom resources, so the Gateway controller
-(`controllers.py`) and the dashboard (`insight/gateway_routes.py`) run their own through `run_with_caches`.
+The informers that the controllers share keep only the metadata of custom resources. So the Gateway controller
+(`controllers.py`) and the queries of the web dashboard (`insight/gateway_routes.py`) run their own through
+`run_with_caches`.
 """
 
 import asyncio
@@ -41,14 +42,17 @@ async def run_with_caches(
         if kind.group == GROUP and kind.kind in kinds:
             redefined.set()
 
+    # `objects.kinds` is the registry of all kinds. `follow` reports each that is added, replaced or removed.
     unfollow = objects.kinds.follow(kind_changed)
     try:
         while True:
             redefined.clear()
+            # `in_group` returns the kind of this name in the Gateway API's group, or None if not installed.
             defined: Iterable[Kind[Any]] = filter(
                 None, (objects.kinds.in_group(GROUP, each) for each in kinds)
             )
             caches = {kind.kind: Informer(objects, kind, trim=_trim) for kind in defined}
+            # The supervisor restarts a task that crashes, and cancels all tasks at the end of the block.
             async with Supervisor("gateways", rng=objects.rng) as tasks:
                 for kind, cache in caches.items():
                     tasks.start(f"informer/{kind}", cache.run)
@@ -63,4 +67,5 @@ def _trim(obj: custom.CustomObject) -> custom.CustomObject:
     """Returns a smaller copy for the cache, without managedFields and kubectl's last-applied annotation."""
     trimmed = copy_of(obj)
     trimmed.metadata.annotations.pop(LAST_APPLIED, None)
+    # This clears managedFields, and copies the message again to free the memory of the cleared fields.
     return compact(trimmed)
