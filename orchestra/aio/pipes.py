@@ -1,6 +1,7 @@
 """A bounded in-memory byte stream between two asyncio tasks.
 
-The API server uses it to relay streams, such as those of `exec` and port forwarding, to and from node agents.
+The API server uses it to relay streams, such as those of `exec` and port forwarding, to and from node agents
+(Orchestra's kubelets).
 """
 
 import asyncio

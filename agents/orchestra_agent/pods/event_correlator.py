@@ -41,7 +41,10 @@ class EventCorrelator:
         self._cache: OrderedDict[tuple[str, ...], core.Event] = OrderedDict()
 
     def event(self, about: core.Pod | core.Service | None, event: RecordEvent) -> core.Event:
-        """Returns the Event to send. `about` is the involved object, or None for the node itself."""
+        """Returns the Event to send. `about` is the involved object, or None for the node itself.
+
+        `event` is the request to record it, with its type, reason, message and container name (or "").
+        """
         event = replace(event, message=event.message[:_MESSAGE_MAX])
         uid = about.metadata.uid if about is not None else ""
         key = (uid, event.container, event.type, event.reason, event.message)

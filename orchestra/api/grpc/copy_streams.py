@@ -1,8 +1,11 @@
 """Runs commands that copy a PersistentVolume's data (CopyCommands) on node agents.
 
-The volume copy controller and the Backups service use it. It works only on the leading master, whose
-`AgentHub` has the agents' sessions. For a copy between two nodes, the leader passes the data from one agent's
-stream to the other's, so the nodes need not reach each other. Only a few chunks are in its memory at a time.
+The controller that moves and replicates volumes uses it, and so does the gRPC service for backups. It works
+only on the leader, the master that runs the controllers. Each node's agent (its kubelet) keeps a connection
+to the leader, called a session, and the `AgentHub` has these sessions.
+
+For a copy between two nodes, the leader passes the data from one agent's stream to the other's, so the nodes
+need not reach each other. Only a few chunks are in its memory at a time.
 """
 
 import asyncio
@@ -88,6 +91,8 @@ async def stream_command(
         yield streams.StreamInput(end=True).SerializeToString()
 
     try:
+        # `open_stream` sends the agent the result of `open_message`, upon which the agent opens the stream.
+        # The text names the stream in errors.
         async with aclosing(open_stream(hub, session, "volume's data", open_message, inputs())) as outputs:
             async for encoded in outputs:
                 output = streams.StreamOutput.FromString(encoded)

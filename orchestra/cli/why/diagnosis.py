@@ -1,8 +1,9 @@
 """Prints the chain of causes behind a problem, for `orchestra why` and `orchestra doctor`.
 
-The leader of the control plane explains an object as a tree of "steps", such as Ingress, Service, pod and
-container. Each step has a state, a text, events and advice, and its `depth` in the tree. The steps contain no
-logs. Like the dashboard, the command reads the logs itself, with the user's permissions.
+The first command explains why an object is not healthy, and the second looks for problems in a whole cluster.
+The control plane's elected server (the leader) explains an object as a tree of "steps", such as Ingress,
+Service, pod and container. Each step has a state, a text, events and advice, and its `depth` in the tree. The
+steps contain no logs. Like the web dashboard, the command reads the logs itself, with the user's permissions.
 """
 
 import asyncio
@@ -58,6 +59,7 @@ async def with_logs(session: Session, explanation: pb.Explanation) -> Diagnosis:
 
 async def _log_of(session: Session, step: pb.Step) -> Log:
     """Reads the log that a step points to: of the container's previous run, or else of its current one."""
+    # `step.log` is "previous", "current", or "" if no log is relevant.
     if not step.log:
         return Log()
     problem = ""
@@ -109,6 +111,7 @@ def diagnosis_lines(diagnosis: Diagnosis, namespace: str, flags: Sequence[str]) 
         indent = "  " * step.depth
         lines.append(f"{indent}{about}: {step.text}")
         lines += (f"{indent}  {line}" for line in _details(step, log, flags))
+    # `printable` escapes the characters with which an object's content could control the terminal.
     return [printable(line.replace("\n", " ")) for line in lines]
 
 

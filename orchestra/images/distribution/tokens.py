@@ -51,6 +51,8 @@ def token_requests(challenge: Mapping[str, str], scope: str, login: Login) -> li
     # All fields of an anonymous login are empty.
     if not any(login):
         return [TokenRequest("GET", url, {})]
+    # An `identity_token`, as in Docker's config.json, is an OAuth 2 refresh token. `basic` returns the value
+    # of the header for HTTP Basic authentication.
     basic = Login(login.username, login.password or login.identity_token).basic()
     get = TokenRequest("GET", url, {"Authorization": basic})
     if login.identity_token:
@@ -65,7 +67,10 @@ def token_requests(challenge: Mapping[str, str], scope: str, login: Login) -> li
 
 
 def token_in(data: bytes) -> str:
-    """Returns the token in a token server's answer. Raises: FormatError."""
+    """Returns the token in a token server's answer.
+
+    Raises: FormatError, in whose message "its" refers to that server.
+    """
     answer = load_object(data, "its answer", ANSWER_BYTES_MAX)
     # `member` returns "" for a missing key, and raises FormatError for a value of another type.
     if not (token := member(answer, "access_token", str) or member(answer, "token", str)):

@@ -1,7 +1,10 @@
 """The garbage collector of the masters' image registry. `service.py` runs it periodically on every master.
 
-A piece is a blob or a manifest: a file on each master's disk, with a record in the store. The collector
-deletes the records of unused pieces, and in a later round the files that have no record.
+A piece is a blob or a manifest: a file on each master's disk, with a record in the cluster's etcd-like store.
+The collector deletes the records of unused pieces, and in a later round the files that have no record.
+
+Tags have records too. The keys of all records begin with PREFIX. `key_of(kind, repository, name)` returns a
+record's key or, with fewer arguments, a prefix of keys. A record's `put` returns the write that stores it.
 
 Three rules keep it from deleting a piece that a push relies on:
 
@@ -31,6 +34,8 @@ from orchestra.store.image_records import (
 from orchestra.store.mvcc.model import DeleteRange, Op, Put
 
 UNUSED_SECONDS: Final = 24 * 3600
+# How long a file without a record is kept. REPLICATION_SECONDS_MAX is the longest time between the arrival of
+# a file and the writing of its record.
 _UNRECORDED_SECONDS: Final = 2 * REPLICATION_SECONDS_MAX
 _DIGEST: Final = lazy_pattern(rb"sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128}")
 # The resources whose objects can pin an image by its digest.
@@ -76,6 +81,7 @@ async def collect(records: ImageRecords, pieces: ReplicatedPieces, now: int) -> 
     for at in range(0, len(ops), RECORDS_PER_TRANSACTION):
         # Writing REMOVALS_KEY makes a concurrent push check again that the records which it has read exist.
         batch = [*ops[at : at + RECORDS_PER_TRANSACTION], Put(REMOVALS_KEY, b"")]
+        # The first argument is the transaction's condition: no record has been written after `revision`.
         done = await records.store.commit([unwritten_since(PREFIX, revision)], batch)
         if not done.succeeded:
             return
@@ -100,6 +106,7 @@ async def _used_keys(
     for record in (each for each in found.values() if each.media_type):
         manifests[record.digest.encode()].append(record.key)
         try:
+            # The layers and the config, or the manifests of an index, by the keys of their records.
             parts = dict(parts_of(record.repository, await pieces.manifest(record)))
         except Unavailable:
             unreadable.add(record.repository)

@@ -36,6 +36,7 @@ def _capitalize(word: str) -> str:
 
 def describe_object(out: Description, obj: ApiObject) -> None:
     """Writes all fields of an object, except those in `_OMITTED_METADATA`."""
+    # Required fields that are unset are left out, instead of being shown with their zero values.
     body = to_json(obj, fill_required=False)
     metadata = {key: value for key, value in body.pop("metadata", {}).items() if key not in _OMITTED_METADATA}
     for name, value in zip(("API Version", "Kind"), type_meta(type(obj)) or (), strict=False):

@@ -1,7 +1,7 @@
 """The API strategy for PodTemplate: its rules for writes, and how it is printed.
 
 A PodTemplate is a stored template for pods. No controller acts on it. The base class in `strategy.py`
-documents each attribute and hook of a strategy.
+documents each attribute and hook of a strategy, and that module looks up `STRATEGY`.
 """
 
 from collections.abc import Iterable
@@ -49,6 +49,7 @@ class PodTemplateStrategy(Strategy[core.PodTemplate]):
         template = obj.template
         return [
             obj.metadata.name,
+            # The two cells CONTAINERS and IMAGES.
             *container_cells(template.spec.containers),
             labels_text(template.metadata.labels),
         ]

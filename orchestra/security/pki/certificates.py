@@ -25,7 +25,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from orchestra.base.errors import BadRequest, UsageError
 from orchestra.base.lazy_patterns import lazy_pattern
-from orchestra.security.pki.keys import compressed_point, key_id, load_private, load_public, new_key
+from orchestra.security.pki.keys import compressed_point, key_id, load_private, load_public_key, new_key
 
 # Rust's TLS library refuses a certificate with an earlier date.
 _BEGIN: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -48,7 +48,7 @@ class CertificateSubject(NamedTuple):
 
 def authority_certificate(public_key: bytes, signer: bytes) -> bytes:
     """Returns a CA certificate. `signer` is the CA's own private key, or the previous CA's to cross-sign."""
-    builder = base_certificate(_authority_name(public_key), load_public(public_key), is_authority=True)
+    builder = base_certificate(_authority_name(public_key), load_public_key(public_key), is_authority=True)
     return _sign(builder, signer)
 
 
@@ -82,7 +82,7 @@ def issue_certificate(name: str, public_key: bytes, signer: bytes, hosts: Iterab
 
     Raises: BadRequest for an invalid key.
     """
-    builder = base_certificate(_x509_name(name), load_public(public_key), is_authority=False)
+    builder = base_certificate(_x509_name(name), load_public_key(public_key), is_authority=False)
     usages = [ExtendedKeyUsageOID.CLIENT_AUTH]
     if names := list(filter(None, map(alternative_name, dict.fromkeys(hosts)))):
         usages.append(ExtendedKeyUsageOID.SERVER_AUTH)

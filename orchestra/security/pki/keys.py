@@ -51,7 +51,7 @@ def key_id(public_key: bytes) -> str:
 
 def wrap(data: bytes, public_key: bytes) -> bytes:
     """Encrypts data for the holder of a key, with HPKE (RFC 9180). Raises: BadRequest."""
-    return _SUITE.encrypt(data, load_public(public_key), info=_PURPOSE)
+    return _SUITE.encrypt(data, load_public_key(public_key), info=_PURPOSE)
 
 
 def unwrap(wrapped: bytes, private_key: bytes) -> bytes:
@@ -74,7 +74,7 @@ def load_private(private_key: bytes) -> ec.EllipticCurvePrivateKey:
     return key
 
 
-def load_public(public_key: bytes) -> ec.EllipticCurvePublicKey:
+def load_public_key(public_key: bytes) -> ec.EllipticCurvePublicKey:
     """Parses a public key. Only the compressed form is accepted, so that equal keys have equal bytes.
 
     Raises: BadRequest.
@@ -89,7 +89,7 @@ def load_public(public_key: bytes) -> ec.EllipticCurvePublicKey:
 
 
 def compressed_point(key: ec.EllipticCurvePublicKey) -> bytes:
-    """Serializes a public key. It is the inverse of `load_public`."""
+    """Serializes a public key. It is the inverse of `load_public_key`."""
     return key.public_bytes(serialization.Encoding.X962, serialization.PublicFormat.CompressedPoint)
 
 

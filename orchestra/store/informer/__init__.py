@@ -4,6 +4,16 @@ A process has one informer for each kind in use, which all its controllers and o
 updates the cache first and then reaches the subscribed handlers, in the order of the store's revisions.
 
 `informer.py` has the informer of one kind, and `factory.py` creates and runs the shared informers.
+
+Among the exported names:
+
+- A `Key` is an object's namespace and name.
+- A `Handler` is called with an object's old and new state. `latest` returns the new one, or the old one after
+  a deletion. An `UnreadableHandler` is called for a stored object that cannot be decoded.
+- BY_OWNER, BY_CONTROLLER and BY_NODE name the built-in indexes, whose keys come from `owner_uids`,
+  `controller_uids` and `node_name`.
+- RETRY_INITIAL_MS and RETRY_LIMIT_MS bound the back-off after a failed list or watch.
+- WAIT_REVISION_SECONDS is how long a reader waits by default for the cache to reach a revision.
 """
 
 from orchestra.store.cache import Key

@@ -38,7 +38,7 @@ from orchestra.security.pki.certificates import (
     pinned_authority,
     subject_of,
 )
-from orchestra.security.pki.keys import derived_key, load_public, public_key_of, unwrap
+from orchestra.security.pki.keys import derived_key, load_public_key, public_key_of, unwrap
 from orchestra.security.pki.service_account_tokens import Claims, sign, verify
 from orchestra.store.mvcc.checks import check_txn
 from orchestra.store.mvcc.commands import encode
@@ -94,7 +94,7 @@ def tokens(data):
 def certificates(data):
     # cryptography warns of what it still accepts, such as a negative serial number.
     with warnings.catch_warnings(action="ignore"):
-        for read in (subject_of, load_public, public_key_of, lambda wrapped: unwrap(wrapped, KEY)):
+        for read in (subject_of, load_public_key, public_key_of, lambda wrapped: unwrap(wrapped, KEY)):
             with suppress(BadRequest):
                 read(data)
 

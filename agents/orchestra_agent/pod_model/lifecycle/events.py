@@ -4,6 +4,8 @@ Most are sent by the pod's worker, the task of the node agent that carries out t
 report their outcomes. An event about a container has the container's name and its `run`. A run is one start
 of a container: the first is number 1, and each restart is the next. The machine ignores events about earlier
 runs. Points in time are in nanoseconds since the epoch, unless their names mention the monotonic clock.
+
+To *open* the pod's sandbox is to create it, as CRI's RunPodSandbox does, and to set up the pod's volumes.
 """
 
 from enum import Enum
@@ -61,7 +63,8 @@ class SandboxFailed:
     """The sandbox could not be opened."""
 
     message: str
-    # Whether the cause is a volume that is not ready. Opening then continues without a retry once it is.
+    # Whether the cause is a volume that is not ready. The same attempt to open the sandbox then goes on as
+    # soon as the volume is ready, so the machine need not schedule a retry.
     waits_for_volume: bool = False
 
 
@@ -197,7 +200,8 @@ class PodDeleted:
     # Whether the pod is ready according to the API. Nodes then route to it even if it is no longer ready
     # here.
     is_ready_in_api: bool = False
-    # How much longer than usual to wait for the confirmation, which takes more time in a large cluster.
+    # The time to add to the default limit on waiting for that confirmation. The master sets it in a large
+    # cluster, where it takes longer to remove the pod from its Services on all nodes.
     extra_drain_ns: int = 0
 
 
@@ -205,6 +209,7 @@ class PodDeleted:
 class DeadlineChanged:
     """The manifest has a new activeDeadlineSeconds."""
 
+    # The new value, as a duration and not a point in time.
     deadline_ns: int
 
 

@@ -4,6 +4,9 @@ It serves `kubectl logs`, `kubectl attach`, and termination messages. Each run (
 its own log, and `path` is always the newest file of that log. A record is one line of a log file, in the CRI
 log format (see `records.py`). Only one chunk of records is in memory at a time, so a slow client slows down
 the reading.
+
+A `Renderer` converts records to the text that the client gets. A `LogWatch` waits for changes in the log's
+directory.
 """
 
 import asyncio
@@ -71,6 +74,7 @@ class _Reader:
         # Without `follow`, reading stops at the log's current size, because a program may print faster than a
         # client reads.
         self._follows = query.follow
+        # The size of the newest file, up to the end of its last complete record.
         self._size = end_of_records(self._files[-1])
         try:
             self._seek(query)
@@ -85,6 +89,7 @@ class _Reader:
         index = 0
         offset = 0
         if query.tail_lines >= 0:
+            # The file in which the first of these lines begins, and the offset within that file.
             index, offset = start_of_tail(self._files, query.tail_lines, self._size)
         for _ in range(index):
             os.close(self._files.pop(0))

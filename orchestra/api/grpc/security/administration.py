@@ -37,7 +37,7 @@ from orchestra.security.access.encryption.encrypted_store import EncryptedStore
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.keyring import trust as trusts
 from orchestra.security.auth.tokens import JoinString
-from orchestra.security.pki.keys import load_public, public_key_of
+from orchestra.security.pki.keys import load_public_key, public_key_of
 from orchestra.store.kv.contract import Compacted
 from orchestra.store.objects import ObjectStore
 
@@ -267,7 +267,7 @@ class AccessService:
         name = request.name
         key = request.public_key
         # Raises BadRequest for a malformed key.
-        load_public(key)
+        load_public_key(key)
         # `checked_join` validates the name and logs the outcome. `token` is the id of the caller's join
         # token.
         with checked_join(self._gate, name, context) as token:

@@ -1,8 +1,12 @@
 """Creates and revokes the credentials of users and nodes, and join tokens.
 
-A join token lets new machines join the cluster. The gRPC services in `api/grpc/security` and the signer of
-CertificateSigningRequests call this module. Each write is a function `plan`, which reads the cache and
-returns (credentials to write, credentials to remove). The cache runs it again after a conflict.
+A join token lets new machines join the cluster, as an agent (a node's kubelet) or as a master (a control
+plane server). The gRPC services in `api/grpc/security` and the signer of CertificateSigningRequests call this
+module. Each write is a function `plan`, which reads the cache and returns (credentials to write, credentials
+to remove). The cache runs it again after a conflict.
+
+A node's credential has the ID of the join token that it used in `token`. Its `version` is the version of the
+cluster's CA certificates that the node has confirmed to have stored.
 """
 
 import os
@@ -15,7 +19,7 @@ from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.access.authn.credential_cache import CredentialCache, CredentialChange
 from orchestra.security.auth.model import SUPERUSERS
 from orchestra.security.auth.tokens import TOKEN_RANDOM_BYTES, new_token, token_hash, token_id
-from orchestra.security.pki.keys import key_id, load_public
+from orchestra.security.pki.keys import key_id, load_public_key
 
 JOIN_TOKENS: Final = (Credential.AGENT_TOKEN, Credential.MASTER_TOKEN)
 CREDENTIALS_MAX: Final = 20_000
@@ -120,7 +124,8 @@ class CredentialManager:
         `token` is the ID of the join token, or "" if an administrator adds the node. `is_taken` means that a
         Node with this name exists.
         """
-        load_public(public_key)
+        # This raises BadRequest for a malformed key.
+        load_public_key(public_key)
         new = Credential(
             id=key_id(public_key), type=Credential.NODE, name=name, public_key=public_key, token=token,
             created_seconds=self._cache.now_seconds(),
@@ -142,7 +147,7 @@ class CredentialManager:
                     f"one, run `orchestra revoke node/{name}`"
                 )
             # A node that an administrator adds does not replace earlier credentials with its name. When the
-            # agents connect, the leader decides which of them keeps the name.
+            # agents connect, the master that runs the controllers decides which of them keeps the name.
             written, removed = self.plan_addition(new, before if token else ())
             return [*written, *used], removed
 
@@ -214,4 +219,4 @@ def _validate(wanted: Credential, ttl_seconds: int) -> None:
         ):
             raise BadRequest(f'"{text}" cannot name a user or a group: it is empty, or begins with "system:"')
     if wanted.public_key:
-        load_public(wanted.public_key)
+        load_public_key(wanted.public_key)
