@@ -4,9 +4,9 @@ Callers run CPU-bound work in a worker thread (`compute_in_thread` of `orchestra
 `estimate_work_bytes` exceeds OFFLOAD_THRESHOLD_BYTES. This module has the parts that code without access to
 asyncio needs: that estimate, and `yield_to_loop_thread`.
 
-Python switches threads by itself, but not inside a C call that holds the GIL. If a worker thread makes many
-such calls in a row, the event loop advances only to its next system call between two of them.
-`yield_to_loop_thread` gives it more time.
+Python switches threads by itself, but not inside a C call that holds the GIL. The event loop releases the GIL
+at each system call. So if a worker thread makes many such C calls in a row, the loop has to wait for one of
+them after each of its system calls. `yield_to_loop_thread` gives it more time.
 """
 
 from collections.abc import Callable

@@ -60,6 +60,7 @@ class EtcdServer:
         """
         gate = access[0] if access else None
         rng = rng or random.Random()
+        # Builds the ResponseHeader that each of etcd's responses has.
         headers = HeaderFactory(backend)
         self._methods = MethodFactory(backend)
         self._leader_watch_task: asyncio.Task[None] | None = None
@@ -67,9 +68,14 @@ class EtcdServer:
         self._server = RpcServer(
             keepalive=keepalive,
             response_bytes_max=-1,
+            # Authenticates and authorizes each call. RULES has the access rule of each method, and `refuse`
+            # ends a denied call with the status that etcd's clients expect.
             guard=PortGuard(gate, RULES, refuse) if gate else None,
+            # Rejects a request that contains too many protobuf values before parsing it.
             limit=partial(with_value_limit, values_max=ETCD_VALUES_MAX, refusal=TOO_MANY_OPS),
         )
+        # `ObjectWrites` passes a write below /registry/ through the Kubernetes API's validation and
+        # admission, unless the caller is a cluster-admin.
         self._add(pb, "KV", _kv(KvService(backend, headers, ObjectWrites(*access) if access else None)))
         watch = WatchService(backend, headers, progress_seconds=progress_seconds, rng=rng)
         self._add(pb, "Watch", {"Watch": watch.watch})
@@ -90,6 +96,7 @@ class EtcdServer:
         Raises: ListenError, UsageError.
         """
         port = await self._server.start(listen)
+        # This task ends the streams that require a Raft leader when none is known for too long.
         self._leader_watch_task = asyncio.create_task(self._methods.watch_leader())
         return port
 
@@ -146,6 +153,7 @@ def _maintenance(maintenance: MaintenanceService) -> Handlers:
 
 
 def _auth(auth: AuthService) -> Handlers:
+    # No etcd users or roles exist here, so `unknown_user` and `unknown_role` always answer "not found".
     return {
         "AuthEnable": auth.enable,
         "AuthDisable": auth.disable,

@@ -4,7 +4,9 @@ It serves both formats. Legacy discovery has one document for each group and ver
 (`APIGroupDiscoveryList`) has all resources in the response to /api or /apis. Both include custom kinds, and
 the APIs that an APIService delegates to an extension API server. `assembly.py` calls `add_discovery`.
 
-A route's `resource` is its kind in one API version, and `resource.stored` is that kind as the store has it.
+A route has the handlers of one resource or subresource, and a `name` such as "pods" or "pods/log". Its
+`resource` is its kind in one API version, and `resource.stored` is that kind as the store has it. Its
+`kind_api_version` is the kind's apiVersion if that differs from the one in the path, and otherwise "".
 `Routes.defined` follows the CustomResourceDefinitions, and its `catch_up` waits for their latest changes.
 """
 
@@ -105,6 +107,7 @@ class _Discovery:
         is_core = call.target.path.rstrip("/") == "/api"
         local_groups = await self._groups("" if is_core else None)
         aggregator = self._routes.aggregator
+        # The APIServices by name. `merge_groups` adds their groups and versions to the master's own.
         services = {} if is_core else await aggregator.services()
         groups = {
             name: versions
@@ -112,7 +115,8 @@ class _Discovery:
             if (name == "") == is_core
         }
         if response_format.as_kind:
-            # The client has asked for aggregated discovery.
+            # The client has asked for aggregated discovery. `fetched` has what the master has downloaded from
+            # each extension API server, where `discovered` is the APIVersionDiscovery or None.
             fetched = {} if is_core else aggregator.documents(services)
             await wait_for_first_fetch(fetched.values())
 
@@ -203,6 +207,7 @@ class _Discovery:
         if route.resource is None or "/" in route.name:
             return {}
         kind = route.resource.stored
+        # Only a custom kind has a definition, whose `storage` is the version in which objects are stored.
         definition = self._routes.kinds.definition(kind)
         stored = kind if definition is None else definition.storage
         digest = hashlib.sha256(f"{kind.group}/{stored.version}/{kind.kind}".encode()).digest()

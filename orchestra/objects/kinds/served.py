@@ -56,11 +56,12 @@ class ParsedObject:
         self.content = content
 
 
+# A `Resource` is the server's description of a kind in one API version. It has the same names as a `Kind`.
 _KindOrResourceT = TypeVar("_KindOrResourceT", Kind, "Resource")
 
 
 def served_named(served: Iterable[_KindOrResourceT], word: str) -> _KindOrResourceT | None:
-    """Returns the kind that a user means by `wg`, `widgets.example.com` or `Widget.v1.example.com`.
+    """Returns the kind that a user means by a short name, `widgets.example.com` or `Widget.v1.example.com`.
 
     As with kubectl, a prefix of the group is enough, and a short name counts only if no other name fits. Of
     equally good matches, the first one wins. Returns None if nothing matches.
@@ -96,6 +97,7 @@ def is_custom(manifest: Any) -> bool:
     if not (isinstance(api_version, str) and isinstance(kind, str) and kind):
         return False
     group, _, version = api_version.partition("/")
+    # BY_NAME has the built-in kinds by their names, such as "Pod".
     return "." in group and bool(version) and not (kind in BY_NAME and group in _built_in_groups())
 
 

@@ -1,7 +1,8 @@
 """Keeps the names of Services up to date in the /etc/hosts of running pods, as a replacement for cluster DNS.
 
 This applies to pods that share the machine's network because the node cannot give them addresses of their
-own. `loader.py` runs it, and `services.py` provides the names.
+own. Cluster IPs do not work there, so `LoopbackServices` serves each Service at a loopback address, and
+provides these names and addresses. `loader.py` runs this module.
 """
 
 import asyncio
@@ -53,6 +54,7 @@ class HostsFiles:
         """Updates one pod's file. It writes in place, because containers would not see a replaced file."""
         meta = pod.metadata
         try:
+            # `wants_service_names` checks whether the pod's dnsPolicy asks for the cluster's DNS.
             descriptor = await self._open_file(meta.uid, "/etc/hosts") if wants_service_names(pod) else None
             if descriptor is None:
                 return

@@ -59,6 +59,7 @@ class PodLinks:
         self._proxy = proxy if netns.pod_network.is_rootless else None
         # References to running tasks, so that they are not garbage collected.
         self._proxy_syncs: set[asyncio.Task[object]] = set()
+        # The node's copy of the cluster's Services and their endpoints.
         self._catalog = catalog or ServiceCatalog()
         # The nftables rules for Services and hostPorts.
         self.rules = KernelServices(self._catalog)
@@ -87,6 +88,7 @@ class PodLinks:
     @property
     def nameserver(self) -> str:
         """The address at which the node answers DNS queries, or "" if it does not."""
+        # This is the pods' default gateway in the first IP family.
         return str(self.layout.families[0].gateway) if self.layout is not None else ""
 
     @property
@@ -158,6 +160,7 @@ class PodLinks:
 
         The `containerPort` of each port must be the port on which the container really listens.
         """
+        # "Extra" frontends are those that do not come from a Service.
         self.rules.set_extra_frontends(uid, lambda layout: host_port_frontends(layout, addresses, ports))
         self.loopback.set_host_ports(uid, ports)
         self._proxy_host_ports(uid, addresses[0], ports)
@@ -207,8 +210,8 @@ def host_port_frontends(
 ) -> dict[NatFrontend, NatTarget]:
     """Returns the frontends for the hostPorts of the pod that has these addresses.
 
-    A port without hostIP is on every address of the machine. But if the node's address is on loopback, where
-    several nodes can share the machine, such a port is only on the node's address.
+    A port without hostIP is on every address of the machine. But if the node's address (`layout.address`) is
+    on loopback, where several nodes can share the machine, such a port is only on the node's address.
     """
     frontends = {}
     for port in ports:
@@ -222,6 +225,6 @@ def host_port_frontends(
             # traffic.
             if is_assigned(str(host_ip)):
                 frontend = NatFrontend(host_ip, PROTOCOL_NUMBERS[port.protocol], port.hostPort)
-                # The rank decides which target wins if several want the same frontend.
+                # The rank is the reason for the frontend, and decides who wins if several want the same one.
                 frontends[frontend] = NatTarget(Rank.NODE, (Address(str(pod_ip), port.containerPort),))
     return frontends

@@ -3,9 +3,10 @@
 A *peer* is a set of addresses that a rule names: a group of pods, or the *ranges* of its ipBlocks. A *class*
 is the set of peers that an address belongs to, and has a number (`classes.py`). In a *target group*, which
 egress rules use for named ports, each member has its own port, and the peer is (group id, protocol, port).
-`Ports` is a set of (protocol number, first port, last port).
+`Ports` is a set of (protocol number, first port, last port), and ALL_TRAFFIC is the one that allows anything.
 
-`model.py` writes the result, a *row*, into the node's nftables table. This module does no I/O.
+Pods with the same policies and named ports share a *profile*. Its result is a *row*, which has the allowed
+ports for each class. `model.py` writes it into the node's nftables table. This module does no I/O.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -60,6 +61,7 @@ class AccessProfile:
         for policy in pod.policies:
             self.is_isolated |= direction in policy.rules
             for rule in policy.rules.get(direction, ()):
+                # Only ingress rules have `named_ports`, which are looked up in the pod itself.
                 named = [
                     _one_port(protocol, numbers[protocol, name])
                     for protocol, name in rule.named_ports
@@ -70,6 +72,7 @@ class AccessProfile:
                     for peer in rule.peers:
                         self._by_peer.setdefault(peer, set()).add(ports)
                 self._targets.update(rule.targets)
+                # `rule.ranges` is the one peer that stands for all of the rule's ipBlocks.
                 if rule.ranges in refused_ranges:
                     self.refusal = f"the ipBlocks of the node's policies overlap over {OVERLAPS_MAX:,} times"
 
@@ -144,4 +147,5 @@ def _union(parts: Iterable[Ports]) -> Ports:
 
 def _weight(ports: Ports) -> int:
     """Returns how much a set of ports counts towards ELEMENTS_MAX."""
+    # `is_range` is true for a span that is long enough to be stored as one range, and not port by port.
     return sum(_RANGE_WEIGHT if is_range(first, last) else last - first + 1 for _, first, last in ports)

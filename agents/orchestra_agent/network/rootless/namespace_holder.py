@@ -1,4 +1,4 @@
-"""The helper process `orchestra-net`, which holds the namespaces of an ordinary user's pod network.
+"""The helper process `orchestra-net`, which holds the namespaces of a non-root user's pod network.
 
 The user's agents of one cluster share a user namespace and a network namespace. The first agent starts this
 program from `setup.py`. It keeps slirp4netns (the "uplink") running, which connects the network namespace to
@@ -116,8 +116,9 @@ def main() -> None:
     """Runs the program. It first detaches from the agent that started it, as it serves other agents too."""
     if os.fork():
         os._exit(0)
-    # An API server on this machine trusts local connections from its own user, but not from a process with
-    # this tag. slirp4netns inherits the tag, so that the connections of pods get no such trust.
+    # An API server on this machine trusts local connections from its own user, but not from a process that is
+    # marked ("tagged") as relaying the connections of others. slirp4netns inherits the mark, so that the
+    # connections of pods get no such trust.
     process_tags.tag_as_relay(is_relay=True)
     # slirp4netns needs a socket for each connection.
     raise_open_files_limit()

@@ -27,9 +27,9 @@ log = get_logger("agent.proxy")
 class NodePortListeners:
     """The listening sockets of the proxy.
 
-    `address` is the node's address. `accept` creates the protocol for a TCP connection, and `receive` serves
-    the socket of a UDP port. `on_port` is called with the reason when a port cannot be bound, and with ""
-    once it has been bound after all.
+    `address` is the node's address. `accept` creates the protocol for a TCP connection, and `receive` creates
+    the object that serves the socket of a UDP port. `on_port` is called with the reason when a port cannot be
+    bound (again every REPORT_AGAIN_S seconds), and with "" once it has been bound after all.
     """
 
     def __init__(
@@ -90,13 +90,13 @@ class NodePortListeners:
         for port in set(self._servers) - self._wanted:
             self._servers.pop(port).close()
         self._reported = {port: at for port, at in self._reported.items() if port in self._wanted}
-        places = sorted(
+        tcp_addresses = sorted(
             (host or self._address, port) for port, protocol, host in self._wanted if protocol == "TCP"
         )
-        if places != self._kept:
+        if tcp_addresses != self._kept:
             # This also closes the sockets of Services that were deleted while the agent was restarting.
-            await self.sockets.close_others(places)
-            self._kept = places
+            await self.sockets.close_others(tcp_addresses)
+            self._kept = tcp_addresses
         failed = False
         for port in sorted(self._wanted - set(self._servers)):
             try:

@@ -49,6 +49,7 @@ def with_apparmor_profile(
             )
     if unsupported.apparmor or spec.security is None:
         return spec
+    # The base of the root file system is either an image or the node's own files.
     name = _apparmor_profile(pod, container, is_image=spec.root.base == "image")
     return replace(spec, security=replace(spec.security, apparmor=name))
 
@@ -73,6 +74,7 @@ def ignored_fields(
     pod: core.Pod, container: core.Container, isolation: str, unsupported: UnsupportedFeatures
 ) -> list[str]:
     """Returns a warning for each field that should restrict the container, but has no effect on this node."""
+    # The first three functions yield (field, explanation) for the settings that every node ignores.
     ignored = (
         *restrictions.ignored_annotations(pod),
         *restrictions.ignored_in_pod(pod.spec),
@@ -94,6 +96,7 @@ def ignored_ids(
     has_group = any(
         each.HasField("runAsGroup") for each in (container.securityContext, pod.spec.securityContext)
     )
+    # The runtime's spec has no group if the agent does not run as root and so cannot set one.
     if has_group and spec.security is not None and spec.security.group is None:
         yield "runAsGroup: it is ignored: the container keeps the groups of the agent's ordinary user"
 

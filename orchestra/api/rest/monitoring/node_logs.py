@@ -23,8 +23,12 @@ _NO_SNIFFING: Final = ("x-content-type-options", "nosniff")
 
 
 async def answer(call: RestCall, pod_streams: PodStreams) -> HttpResponse | None:
-    """Answers a GET of `logs` or of a path below it. Raises: ApiError, ConnectionError."""
+    """Answers a GET of `logs` or of a path below it. Raises: ApiError, ConnectionError.
+
+    `pod_streams` opens streams to the nodes' agents, not only for pods.
+    """
     request = call.request
+    # The part of the URL's path after "/proxy", still percent-encoded.
     path_suffix = call.target.path_suffix
     path = unquote_to_bytes(path_suffix.lstrip("/").removeprefix("logs").encode("latin-1", "replace"))
     if len(path) > _PATH_BYTES_MAX:
@@ -38,7 +42,7 @@ async def answer(call: RestCall, pod_streams: PodStreams) -> HttpResponse | None
         if entry not in (streams.FILE, streams.DIRECTORY):
             raise NotFound("the node's log folder has no such file")
         if entry == streams.DIRECTORY and not path_suffix.endswith("/"):
-            # The links in a listing are relative.
+            # The links in a listing are relative. `escape_target` percent-encodes what HTTP does not allow.
             return HttpResponse(301, (("location", f"{escape_target(call.target.path)}/"),))
         first = streams.StreamOutput.FromString(await anext(messages, b"")).data
         await request.begin(200, (("content-type", _media_type(entry, first)), _NO_SNIFFING))

@@ -23,7 +23,7 @@ class StreamChannel:
     def __init__(self, send: Callable[[bytes, bool], Awaitable[None]]) -> None:
         self._send = send
         self._is_closed = False
-        # The bytes that the client has sent.
+        # The bytes that the client has sent. A `Pipe` is a buffer in memory.
         self.inbox = Pipe()
         # Set when the client has aborted the stream.
         self.reset = asyncio.Event()

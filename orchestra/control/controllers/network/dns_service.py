@@ -30,6 +30,7 @@ class DnsServiceReconciler:
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        # Makes this controller's writes, and can wait until an informer's cache shows them.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self.informers = (
             context.informers.of(SERVICE),
@@ -42,11 +43,12 @@ class DnsServiceReconciler:
             informer.subscribe(self._changed)
 
     def all_keys(self) -> list[Key]:
-        """Returns the key of the Service, which is this controller's only key."""
+        """Returns the (namespace, name) of the Service, which is this controller's only key."""
         return [DNS_SERVICE]
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        # The Service itself, the default ServiceCIDR, or the namespace kube-system.
+        # The Service itself, the default ServiceCIDR (`kubernetes`), or the namespace kube-system. `latest`
+        # returns `new`, or `old` if the object was deleted.
         if key_of(latest(old, new)) in (DNS_SERVICE, ("", KUBERNETES), ("", DNS_SERVICE[0])):
             self.queue.add(DNS_SERVICE)
 
@@ -60,6 +62,7 @@ class DnsServiceReconciler:
         if (service := services.get(*key)) is not None:
             networks = service_networks(cidrs.list())
             cluster_ips = map(ip_address, addresses_of(service))
+            # `is_served_by_nodes` is false for a Service that a user has created or pointed at other servers.
             if is_served_by_nodes(service) and not all(
                 any(ip in each for each in networks) for ip in cluster_ips
             ):
@@ -67,6 +70,7 @@ class DnsServiceReconciler:
                 # reconcile creates the Service again.
                 await self._writes.delete(key, service)
             return DONE
+        # The default ServiceCIDR has the cluster's Service ranges, and in an annotation also its pod ranges.
         ranges = ranges_of(default_cidr)
         # The nodes serve DNS in the IP family of the first pod range, so prefer a Service range of that
         # family.

@@ -1,4 +1,6 @@
-"""Runs the controllers that issue TLS certificates. `edge/loader.py` calls `run` on the leader.
+"""Runs the controllers that issue TLS certificates for Ingresses and Gateways.
+
+`edge/loader.py` calls `run` on the leader (the master that runs the controllers).
 
 `_RequesterWatcher` keeps an index of the Ingresses and Gateways and of the certificates that they request.
 `CertificateIssuer` reconciles the requested Secrets, and `CertificateStatusReconciler` reports the status of
@@ -39,8 +41,9 @@ def _spec(obj: ApiObject | None) -> dict[str, object]:
 async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
     """Runs until cancelled, and restarts when the Gateway API's CustomResourceDefinitions change.
 
-    edge: the route table and the other state that the leader's controllers of HTTP routing share.
-    caught_up: tells the loader that this module's routes are in the table.
+    edge: the state that the controllers of HTTP routing share. It includes the route table (`edge.table`),
+        from which the nodes' HTTP proxies get the routes of all Ingresses and Gateways.
+    caught_up: tells `edge/loader.py` that this module's routes, those for ACME challenges, are in the table.
     """
     # The proxies need no route from this module in order to start serving.
     caught_up()
@@ -51,6 +54,7 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
         if kind.group == gateways.GROUP and kind.kind in (_GATEWAY, _GATEWAY_CLASS):
             redefined.set()
 
+    # The registry of kinds calls `kind_changed` whenever a custom kind is defined, changed or removed.
     unfollow = kinds.follow(kind_changed)
     try:
         while True:
@@ -66,10 +70,11 @@ async def _run_controllers(edge: Edge) -> None:
     context = edge.context
     requesters = RequesterIndex(edge.table)
     async with Supervisor("certificates", rng=context.objects.rng) as tasks:
+        # The last two arguments connect to an ACME server, and resolve a host name in DNS.
         issuer = CertificateIssuer(edge, requesters, tasks, acme_client.connect, acme_orders.resolve)
-        # A "standing" is the status of one Secret's certificate.
         status = CertificateStatusReconciler(context, requesters, issuer.statuses)
         requesters.secret_changed = issuer.enqueue
+        # A user requests a retry by changing an annotation of the Ingress or Gateway.
         requesters.retry_requested = issuer.retry
         requesters.object_changed = status.queue.add
         issuer.status_changed = status.status_changed
@@ -150,6 +155,7 @@ class _RequesterWatcher:
         self, ref: RequesterRef, obj: ApiObject
     ) -> desired_certificates.DesiredCertificates:
         if isinstance(obj, INGRESS.message):
+            # The names of the IngressClasses that Orchestra's own controller serves.
             served = ingress_classes.served_names(self._ingress_classes.list())
             return desired_certificates.of_ingress(obj, ingress_classes.class_of(obj) in served)
         spec = _spec(obj)

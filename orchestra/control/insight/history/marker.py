@@ -1,7 +1,11 @@
 """Adds "marks" to the dashboard's history: records of things that the leading master sees happen.
 
-They are the start of its own term, nodes that are lost or come back, rollouts, and Events. A mark's "subject"
-is the object that it is about, and its "application" is the top-level workload to which that object belongs.
+The leading master is the one that runs the controllers. It marks the start of its own term, nodes that are
+lost or come back, rollouts, and Events. The first two have the type FAILOVER.
+
+A mark's "subject" is the object that it is about, and its "application" is the top-level workload to which
+that object belongs. An `ObjectName` identifies such an object, and its `ref` is the same as a protobuf
+message. A mark's `revision` is the resourceVersion of the change that has caused it.
 """
 
 import asyncio
@@ -103,6 +107,7 @@ class MarkRecorder:
         """Records marks until it is cancelled."""
         self._mark(pb.Mark.FAILOVER, None, "Leading", f"Master {self._master} has begun to lead.")
         with ExitStack() as stack:
+            # With `replays=False`, a handler is not called for the objects that already exist.
             stack.callback(self._informers.of(kinds.NODE).subscribe(self._node_changed, replays=False))
             for kind in ROLLOUT_KINDS:
                 stack.callback(self._informers.of(kind).subscribe(self._workload_changed, replays=False))
@@ -145,6 +150,7 @@ class MarkRecorder:
         with self._objects.watch(kinds.EVENT, initial=False, shared=False) as watch:
             async for batch in watch:
                 for change in batch.events:
+                    # Lets other tasks run if this one has used up its time slice.
                     await yield_if_due()
                     if change.type == "DELETED":
                         continue
@@ -153,6 +159,7 @@ class MarkRecorder:
                     except UnreadableObject as error:
                         log.debug("an event cannot be read", why=error)
                         continue
+                    # Routine Events are those that every pod has, such as Scheduled, Pulled and Started.
                     is_routine = event.type == "Normal" and event.reason in ROUTINE_REASONS
                     is_duplicate = (
                         event.reason in _NODE_READINESS_REASONS

@@ -1,14 +1,14 @@
 """Checks the cluster's entry points for requests: Ingresses, Gateways, HTTPRoutes and GRPCRoutes.
 
 This is part of the diagnosis behind the dashboard, `orchestra why` and `orchestra doctor`. `monitor.py` and
-`insight/why` each create an `EntryPointChecks` for one pass over the leader's caches. The problems of an
-Ingress come from its controller in control/edge (the `Edge`), and those of the other kinds from their
+`insight/why` each create an `EntryPointChecks` for one pass over the caches of the master that runs the
+controllers. The problems of an Ingress come from its controller, and those of the other kinds from their
 statuses, so the diagnosis never disagrees with Events and conditions. `services.py` checks the backends.
 
 Each result is an `Observation`, whose state is BAD (requests fail), BUSY (a warning, or something still in
 progress) or IDLE (only a remark). `is_minor` marks a BUSY result that is harmless or will probably go away,
 for example during the first GRACE_NS of an object. An Observation may also list the permissions that a caller
-needs to see its details.
+needs to see its details. Its text is a sentence, and `sentence` adds the capital and full stop to a message.
 """
 
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
@@ -42,7 +42,7 @@ from orchestra.pb import networking
 from orchestra.security.auth.model import Attributes
 from orchestra.store.informer import Informer, Key
 
-# How long a missing address is normal. The proxy may have to be downloaded and started first.
+# How long a missing address is normal. The nodes' HTTP proxy may have to be downloaded and started first.
 _ADDRESS_GRACE_NS: Final = 60 * NS_PER_SECOND
 _MESSAGE_CHARS_MAX: Final = 1024
 # How many certificate statuses are read from an object's annotation, which users can write.
@@ -96,7 +96,9 @@ class EntryPointChecks:
     """One pass over the entry points. It caches results, so create a new one for each pass."""
 
     def __init__(self, sources: InsightSources, now_ns: int) -> None:
+        # The hub holds this master's connections to the nodes, and also its informers.
         self._informers = sources.hub.informers
+        # The state of the Ingress and Gateway controllers, or None if they have not been needed yet.
         self._edge = sources.edge()
         self._caches: Mapping[str, Informer] = {} if self._edge is None else self._edge.gateway_caches
         self._now_ns = now_ns
@@ -110,6 +112,7 @@ class EntryPointChecks:
         for cache in caches:
             keys = [(namespace, name) for name in cache.names(namespace)] if namespace else cache.all_keys()
             for key in keys:
+                # Lets other tasks run if the time slice for computing API responses is used up.
                 await yield_if_due(for_response=True)
                 if (obj := cache.get(*key)) is not None:
                     yield await self.check(obj)
@@ -155,8 +158,8 @@ class EntryPointChecks:
                     )
                 )
             return entry
-        # The controller reports the same problems in Events, so the right to list those is enough to see
-        # them.
+        # The controller reports the same problems in Events, so the right to list those (`listing`) is enough
+        # to see them.
         permissions = (listing(kinds.EVENT, name.namespace),)
         problems = () if self._edge is None else self._edge.ingress_problems((name.namespace, name.name))
         for reason, message in problems:
@@ -355,7 +358,8 @@ class EntryPointChecks:
         if _is_condition_true(route, status, "PartiallyInvalid"):
             yield Observation(pb.BAD, _condition_text(conditions["PartiallyInvalid"]))
         source = f"{entry.name.kind}/{entry.name.namespace}/{entry.name.name}"
-        # If the route has lost rules to an older route, the message of Accepted explains that.
+        # `table` merges the rules of all routes. If an older route has won a conflict with this one's rules
+        # there, the message of Accepted explains that.
         if self._edge is not None and "Accepted" in conditions and self._edge.table.conflicts_of(source):
             yield Observation(pb.BAD, _condition_text(conditions["Accepted"]))
 
@@ -398,6 +402,7 @@ def _gateway_faults(
 ) -> Iterator[Observation]:
     """Yields the faults of a Gateway that concern a route. `hosts` has the route's hosts at each listener."""
     name = gateway.entry.name
+    # The caller needs the RBAC permission to list the Gateways of that namespace.
     permissions = (Attributes("list", GROUP, "gateways", name.namespace),)
     for each in (*gateway.observations, *(it for listener in listeners for it in listener.observations)):
         yield replace(

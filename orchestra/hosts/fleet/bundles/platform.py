@@ -1,7 +1,7 @@
 """Describes a host's platform: its architecture, its C library and its Python version.
 
-`orchestra fleet` uses the platform to choose the wheels that it sends to a host, which may differ from those
-of the user's own computer.
+`orchestra fleet`, which installs Orchestra on other machines over SSH, uses the platform to choose the wheels
+that it sends to a host. They may differ from those of the user's own computer.
 """
 
 import sys

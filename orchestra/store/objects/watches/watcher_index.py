@@ -72,6 +72,8 @@ class WatcherIndex(Generic[GroupT]):
         """Yields each group whose filter may match the object before or after a change, once."""
         key = change.kv.key
         if lacks_previous_state(change):
+            # The object's previous state has been compacted, so its terms are unknown. Every filter whose
+            # range of keys (`keys()`) includes the object is a candidate.
             yield from (
                 group
                 for object_filter, group in self.by_filter.items()

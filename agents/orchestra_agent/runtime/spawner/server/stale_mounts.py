@@ -28,14 +28,18 @@ class StaleMounts:
         self._mountinfo = -1
 
     def follow(self, agent: str, node: NodeRootfs, preforked: PreforkedProcesses) -> None:
-        """Begins to watch. `agent` is the agent's directory in /proc. Raises: OSError."""
+        """Begins to watch. Raises: OSError.
+
+        `agent` is the agent's directory in /proc. `node` has what the root file systems of all containers
+        share, including the list of the node's mount points that containers see (`host_mounts`).
+        """
 
         def changed() -> None:
             mounts_before = node.host_mounts
             has_detached = self._detach_stale(node.data_directory)
             node.read_mounts()
-            # Processes that were forked in advance have copies too. They are only ended for a relevant
-            # change, because a runc on the same machine changes the mount table at each of its starts.
+            # Processes that were forked in advance for future containers have copies too. They are only ended
+            # for a relevant change, because a runc on the same machine changes the mount table at each start.
             if has_detached or mounts_before != node.host_mounts:
                 preforked.end()
 
@@ -55,7 +59,8 @@ class StaleMounts:
         """Detaches the mounts that the node no longer has. Returns whether there were any."""
         before = mountinfo.read()
         node_mounts = {(each.device, each.root, each.point) for each in mountinfo.read(self._mountinfo)}
-        # The spawner's own mounts stay, and so do those that contain a path that it needs.
+        # The spawner's own mounts stay, and so do those that contain a path that it needs, such as that of
+        # its Python interpreter (`own_program.path()`).
         own = (f"{data_directory}/spawner/", f"{data_directory}/pods/", "/proc/", "/sys/")
         needed = [f"{path}/" for path in (data_directory, own_program.path(), sys.prefix, __file__, "/dev")]
         stale = [

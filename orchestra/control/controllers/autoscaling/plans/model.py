@@ -41,11 +41,12 @@ class AutoscalerObserved:
     autoscaler: v2.HorizontalPodAutoscaler
     # The target's scale subresource.
     scale: autoscaling.Scale
+    # The current time on the monotonic clock, and on the wall clock.
     now_ns: int
     wall_ns: int
     # The pods that the target selects, without those that have finished or are being deleted.
     pods: Sequence[core.Pod] = ()
-    # By the pod's uid.
+    # The pods' measured CPU and memory usage, by the pod's uid.
     loads: Mapping[str, PodUsage] = field(default_factory=dict)
     # By the metric's index in spec.metrics. A metric has no reading until its adapter has responded or
     # failed.
