@@ -1,9 +1,11 @@
 """Building blocks on asyncio, for masters (the control plane), node agents and the command line.
 
-- Structuring concurrent work: `supervisor`, `actor`, `workqueue`, `backoff`, `waiting` and `racing`.
-- Keeping the event loop responsive: `time_slicing`, `long_work`, `batches`, `collector` and `loop_monitor`.
-- Running as a daemon: `lifetime`, `notify`, `hangups` and `prometheus`.
+- Structuring concurrent work: `supervisor` (restarts crashed tasks), `actor` (a task with a message queue),
+  `workqueue` (as in client-go), `backoff`, `waiting`, and `racing` (the first success of several attempts).
+- Keeping the event loop responsive: `time_slicing`, `long_work` (CPU-bound work that cannot be split),
+  `batches` (wakes many tasks gradually), `collector` (garbage collection in short pauses) and `loop_monitor`.
+- Running as a daemon: `lifetime` (start and stop), `notify` (systemd), `hangups` (SIGHUP) and `prometheus`.
 - gRPC: `rpc` has servers and channels, and `http2` has the protocol without I/O.
 
-Timeouts and delays use the event loop's clock, so that simulations can run in virtual time.
+Timeouts and delays use the event loop's clock, so that tests can run this code with a simulated clock.
 """

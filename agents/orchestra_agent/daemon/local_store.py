@@ -1,8 +1,10 @@
 """The agent's on-disk copy of its pods, their ConfigMaps and Secrets, the Services, and the node's network.
 
 A node that boots without a master starts from this copy; `persistence.py` restores it and keeps it current.
-Files are written atomically, and only when a lasting part of their content has changed, to limit the wear of
-SD cards. The folder has mode 0700, because it contains Secrets.
+To limit the wear of SD cards, a file is written only when its content has changed, and fields that change
+often, such as readiness, are left out. Writes are atomic. The folder has mode 0700, because it contains
+Secrets. These are also encrypted, with a key that is kept elsewhere in the agent's data directory, which is
+the folder's parent.
 
 Each pod has its own file. Most other files hold a dump of one component of the agent, in the format in which
 the master sends objects: a serialized `Orders` message.
@@ -65,13 +67,14 @@ class StoredState(NamedTuple):
     services: bytes = b""
     # The address ranges of the cluster and its nodes.
     network: bytes = b""
-    # The loopback addresses that Services have on a node without a pod network.
+    # On a node without a pod network, cluster IPs do not work, so each Service is served at a loopback
+    # address. These are the assigned addresses.
     loopback: bytes = b""
     # The PersistentVolumes and PersistentVolumeClaims.
     volumes: bytes = b""
     # The routes and certificates of the ingress proxy.
     ingress: bytes = b""
-    # The network policies. None if the file is damaged, which is not the same as having no policies.
+    # The NetworkPolicies. None if the file is damaged, which is not the same as having no policies.
     policies: bytes | None = b""
 
 
@@ -158,6 +161,7 @@ class NodeStateStore:
                     _validate(name, content)
             except (OSError, ValueError, DecodeError) as error:
                 why = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
+                # `move_aside` appends SUFFIX to the file's name, and returns a message for the user.
                 damaged[name] = move_aside(self._folder / name, why)
             else:
                 self._written[name] = content

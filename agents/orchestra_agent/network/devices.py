@@ -5,6 +5,11 @@ it. Its device name and its addresses follow from its pod number, the offset of 
 CIDR. There is no bridge between pods: every packet is routed, so that replies from a Service pass through
 connection tracking without the kernel module br_netfilter.
 
+Several nodes may share a machine. So each node has a "tag", a random number, from which `KernelNames` derives
+the names of its devices and nftables tables, and the metric of its routes. A `NetworkLayout` has these
+`names`, and the node's addresses for each IP version (`families`). `mac_of` derives a MAC address from an IP
+address, so that no ARP or NDP is needed.
+
 `NodeNetwork` creates and removes the whole network, `PodLinks` connects pods, and `routing/device_repair.py`
 repeats single steps when another program has undone them.
 
@@ -72,6 +77,7 @@ def make_gateway(layout: NetworkLayout) -> None:
         kernel.set_up(link)
         for family in layout.families:
             kernel.add_address(link, family.gateway)
+            # The source address from which the node's Ingress proxy connects to pods.
             kernel.add_address(link, family.proxy_address)
     start_forwarding(layout)
 
@@ -161,15 +167,16 @@ def connect_pod(layout: NetworkLayout, number: int, namespace: int, mtu: int) ->
                 pod_ip = family.node_cidr[number]
                 pod.add_address(pod_end, pod_ip)
                 if family.version == 6:
-                    # The kernel would add this route in the background, and drop the pod's packets until
-                    # then.
+                    # The kernel would add this route of the type "local" in the background, and drop the
+                    # pod's packets until then.
                     pod.set_route(Route(ip_network(pod_ip), pod_end, kind=LOCAL, table=LOCAL_TABLE))
                 pod.set_neighbour(Neighbour(pod_end, family.gateway, node_mac))
                 # The default route.
                 pod.set_route(Route(family.node_cidr.supernet(new_prefix=0), pod_end, family.gateway))
                 if family.version == 4 and layout.loopback_ranges:
-                    # In a local cluster, the nodes and the API server have loopback addresses. The routes to
-                    # them are in the local table, in order to take precedence over its route for 127.0.0.0/8.
+                    # In a cluster on one machine, the nodes and the API server have loopback addresses. The
+                    # routes to them are in the local table, to take precedence over its route for
+                    # 127.0.0.0/8.
                     set_sysctl(f"ipv4/conf/{_POD_INTERFACE}/route_localnet", 1)
                     for cidr in layout.loopback_ranges:
                         pod.set_route(Route(cidr, pod_end, family.gateway, table=LOCAL_TABLE))
@@ -214,13 +221,16 @@ def remove(names: KernelNames) -> None:
         return
     with Rtnetlink() as kernel:
         for link in kernel.links():
+            # The tunnel device is the VXLAN device for traffic to other nodes.
             if link.name.startswith((names.pod_device_prefix, names.tunnel_device)):
                 kernel.delete_link(link.name)
         for route in kernel.routes():
+            # ORCHESTRA_PROTOCOL is the routing protocol number that marks the routes of agents.
             if (route.protocol, route.metric) == (ORCHESTRA_PROTOCOL, names.route_metric):
                 kernel.delete_route(route)
         if versions := [version for version in (4, 6) if nftables.has_table(version, names.table)]:
             nftables.commit(table_removal_commands(names, versions))
+        # These tables enforce NetworkPolicies.
         nftables.delete_policy_tables(names)
         try:
             iptables.remove_rules(names)
@@ -235,7 +245,7 @@ def remove_abandoned(own_names: KernelNames) -> None:
     """Removes the pod networks that other nodes have left behind on this machine.
 
     A node's spawner is the parent process of all its containers, so a node without a spawner has no pods. The
-    spawner is found by the node's tag, a random number that identifies the node.
+    spawner is found by the node's tag.
     """
     with Rtnetlink() as kernel:
         gateways = [link for link in kernel.links() if link.name.startswith(GATEWAY_DEVICE_PREFIX)]

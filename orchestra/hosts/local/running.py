@@ -33,6 +33,7 @@ async def keep_running(cluster: LocalCluster, stop: asyncio.Event, bring_up: Ste
         return
     bringing_up.result()
     await first_of(stop.wait(), cluster.failed.wait(), *([then()] if then else []))
+    # `failed` is set when too many masters keep failing to start. `start_error` says so to the user.
     if cluster.failed.is_set():
         raise cluster.start_error()
 
@@ -50,6 +51,7 @@ async def deploy(
 
     services = []
     for obj in objects:
+        # The outcome is "created", "configured" or "unchanged".
         applied, outcome = await client.apply(obj)
         say(f"{kind_of(applied).singular}/{applied.metadata.name} {outcome}")
         if kind_of(applied) is SERVICE:
@@ -61,5 +63,6 @@ async def deploy(
             await wait_for_object(client, obj, show, say)
         if kind_of(obj) is SERVICE and cast("core.Service", obj).spec.selector:
             stored = await client.get(SERVICE, obj.metadata.namespace, obj.metadata.name)
+            # All nodes serve the node ports. With externalTrafficPolicy Local, only those with endpoints do.
             await wait_for_node_ports(cluster, stored, await serving_nodes(client, cluster, stored))
     return services

@@ -1,7 +1,8 @@
 """The API strategy for ServiceAccount: its rules for writes, and how it is printed.
 
 A ServiceAccount is the identity with which a pod's processes call the API. The base class in `strategy.py`
-documents each attribute and hook of a strategy.
+documents each attribute and hook of a strategy, and that module finds `STRATEGY` by its name. A `Violation`
+is a field path with a message, and serves for warnings as well as for errors.
 """
 
 from collections.abc import Iterator
@@ -29,6 +30,7 @@ class ServiceAccountStrategy(Strategy[core.ServiceAccount]):
     Tokens are not stored. They contain the account's uid, so they become invalid when the account is deleted.
     """
 
+    # The columns that `get -o wide` adds to NAME and AGE.
     wide_columns = ("SECRETS",)
     docs = DOCS
 

@@ -24,6 +24,8 @@ def restart_election_timer(state: RaftState) -> None:
     ticks = state.settings.election_ticks
     state.election_elapsed = 0
     state.election_timeout = ticks + state.rng.randrange(ticks)
+    # Cancel the countdown by which a follower that has lost the leader's connection would start an election
+    # before its timeout.
     state.early_election_ticks = 0
     if state.fast_elections_left:
         state.fast_timeouts_started += 1
@@ -42,13 +44,18 @@ def _reset(state: RaftState, term: int, leader: int) -> None:
         # The index up to which this log is known to match the leader's. A new term has another leader.
         state.received = 0
     if state.is_leader or state.leader != leader:
+        # Pending linearizable reads are answered without an index, so that their callers retry them.
         abandon_reads(state)
     state.leader = leader
     state.votes = {}
+    # Like `votes`, but without pre-votes, and kept when a candidate times out and begins a pre-vote.
     state.candidacy_votes = {}
     state.followers = {}
+    # Members that were removed from the group, but may not know it yet.
     state.removed_followers = {}
+    # The followers that need a snapshot.
     state.snapshots_wanted = []
+    # The member to which the leadership is being transferred.
     state.transferee = NO_NODE
     state.heartbeat_elapsed = 0
     state.uncommitted_bytes = 0
@@ -97,6 +104,7 @@ def become_leader(state: RaftState) -> None:
     state.fast_elections_left = 0
     restart_election_timer(state)
     state.role = RaftRole.LEADER
+    # Drop any snapshot that this member has partly received as a follower.
     state.incoming_snapshot = None
     log = state.log
     update_followers(state, log.last_index + 1)
@@ -108,7 +116,8 @@ def become_leader(state: RaftState) -> None:
 def update_followers(state: RaftState, next_index: int) -> None:
     """Gives the leader a Progress for each other member, and for removed members that it still sends to.
 
-    `next_index` is the first entry to send to a member that had no Progress before.
+    A Progress tracks how much of the log a member has. `next_index` is the first entry to send to a member
+    that had no Progress before.
     """
     nodes = sorted((state.log.configuration.all_members | state.removed_followers.keys()) - {state.node})
     existing = state.followers

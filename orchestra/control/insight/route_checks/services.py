@@ -1,13 +1,17 @@
 """Checks whether a port of a Service leads to a pod that accepts connections.
 
 This is part of the diagnosis behind the dashboard, `orchestra why` and `orchestra doctor`. `monitor.py` and
-`insight/why` each create a `ServiceChecks` for one pass over the leader's caches. It relies on the
-EndpointSlices, as the proxy and the nodes do, and looks at pods only to find the cause of a fault.
+`insight/why` each create a `ServiceChecks` for one pass over the informer caches of the leader (the master
+that runs the controllers). It relies on the EndpointSlices, as the proxy and the nodes do, and looks at pods
+only to find the cause of a fault. The `SocketCache` has the ports on which pods listen, as reported by the
+nodes' agents.
 
 Each result is an `Observation`, whose state is BAD (requests fail), BUSY (a warning, or something still in
 progress), IDLE (inactive on purpose) or WELL. Only `orchestra why` and the dashboard's "Why?" show a "minor"
 observation. An observation also has the RBAC permissions that a user needs to see it, and `listing` returns
-the permission to list a kind.
+the permission to list a kind. Its `cause` lets callers treat some faults as less severe. The `health` of a
+pod is a state of the same kind, with a short `status` text. For GRACE_NS after a change, something that is
+missing counts as in progress, and not as a fault.
 
 A workload "sleeps" if Orchestra has scaled it to zero because it was unused. The next connection then scales
 it up again, to its `waking_replicas`. "The proxy" is the nodes' HTTP proxy for Ingresses and Gateways.
@@ -108,6 +112,7 @@ class ServiceChecks:
 
     def __init__(self, sources: InsightSources, sockets: SocketCache, now_ns: int) -> None:
         self._sources = sources
+        # The hub holds the agents' connections to this master, and this master's informers.
         self._informers = sources.hub.informers
         self._sockets = sockets
         self._policies = ProxyPolicies(sources)
@@ -130,8 +135,10 @@ class ServiceChecks:
         namespace = service.metadata.namespace
         pods = []
         if service.spec.selector and service.spec.type != "ExternalName":
+            # `selections` is an index of the pods that each label selector matches.
             names = self._sources.selections.names(namespace, selector_from_map(service.spec.selector))
             for name in list(islice(names, _PODS_MAX)):
+                # Let other tasks run if API responses have used up their share of this event loop iteration.
                 await yield_if_due(for_response=True)
                 if (pod := self._informers.find(kinds.POD, namespace, name)) is not None:
                     pods.append((pod, health.of_pod(pod, self._now_ns)))
@@ -152,6 +159,8 @@ class ServiceChecks:
         # select a role, such as "replica", that no pod has yet.
         is_auxiliary = service.spec.clusterIP == "None" or bool(service.metadata.ownerReferences)
 
+        # Cause.SELECTOR means that the selector matches no pod, and Cause.TARGET_PORT that ready pods do not
+        # serve the targetPort. `is_problem` is true for BAD, and for BUSY unless it is minor.
         def downgrade(each: Observation) -> Observation:
             is_optional = (each.cause is Cause.SELECTOR and not is_exposed) or (
                 each.cause is Cause.TARGET_PORT and (has_working_port or service.spec.clusterIP == "None")
@@ -200,6 +209,7 @@ class ServiceChecks:
             return Observation(
                 pb.WELL, f"It is another name for {service.spec.externalName}, which is not checked."
             )
+        # This is true only for the Service kube-dns.
         if is_served_by_nodes(service):
             return Observation(pb.WELL, "It needs no endpoints: each node's own DNS server answers for it.")
         endpoints = await self._endpoints_of(service)
@@ -243,6 +253,7 @@ class ServiceChecks:
         """Explains why the EndpointSlices have ready pods, but not this port."""
         if target_ports.is_declared(port, pod):
             return Observation(pb.BUSY, f"Its port {port.port} is about to get its endpoints.", is_minor=True)
+        # The targetPort is a name that no ready pod has.
         return target_ports.unknown_name(service, port, pod)
 
     async def _endpoints_of(self, service: core.Service) -> _Endpoints:
@@ -345,6 +356,7 @@ class ServiceChecks:
                         index.add(ObjectName.of(found), namespace, dict(found.spec.template.metadata.labels))
         selector = selector_from_map(service.spec.selector)
         workloads = []
+        # `candidates` may include workloads that do not match, so the selector is checked again below.
         for each in index.candidates(namespace, selector)[:_PODS_MAX]:
             await yield_if_due(for_response=True)
             # `workload` is the kind of the named object, if that is a built-in workload.
@@ -373,10 +385,12 @@ def _evenly_spaced(items: Sequence[T]) -> list[T]:
 
 def _explain_no_pods(workloads: Sequence[RevisionedObject]) -> Observation:
     """Explains a Service whose selector matches these workloads, although none of them has a pod."""
+    # `wanted` is the workload's desired number of pods.
     workload = max(workloads, key=lambda each: (progress_of(each).wanted, waking_replicas(each)))
     name = ObjectName.of(workload)
     what = f"The {name.kind} {name.name}"
     permissions = (listing(kind_of(workload), name.namespace),)
+    # The message of a ReplicaFailure condition or an exceeded progress deadline, or "".
     if refusal := health.failure_message(workload):
         return Observation(pb.BAD, f"{what} cannot create its pods. {sentence(refusal)}", permissions)
     if progress_of(workload).wanted:
@@ -391,6 +405,7 @@ def _explain_no_pods(workloads: Sequence[RevisionedObject]) -> Observation:
             cause=Cause.SCALED_TO_ZERO,
         )
     text = f"{what} is scaled to zero, so the Service cannot answer."
+    # This gives `orchestra scale KIND/NAME --replicas=1 -n NAMESPACE`.
     command_line = command("scale", name, "--replicas=1")
     return Observation(
         pb.IDLE,

@@ -52,6 +52,7 @@ class DaemonSetGeneration:
         self.uses_surge = uses_surge(owner)
         self._generation = str(owner.metadata.generation)
         self._pod = pod_from_template(owner)
+        # These labels are Kubernetes' controller-revision-hash and pod-template-generation.
         self._pod.metadata.labels.update({REVISION_LABEL: revision, GENERATION_LABEL: self._generation})
         _add_tolerations(self._pod.spec)
 
@@ -59,6 +60,7 @@ class DaemonSetGeneration:
         """Builds a pod for a node. The scheduler binds it, and so checks the node's resources and ports."""
         pod = core.Pod()
         pod.CopyFrom(self._pod)
+        # This sets a required node affinity for the node's name, which `pinned_node` reads back.
         pin_to_node(pod.spec, node)
         return pod
 
@@ -72,6 +74,7 @@ class DaemonSetGeneration:
 
     def may_stay_on(self, node: core.Node) -> bool:
         """Whether an existing pod may keep running on the node."""
+        # `selects_node` checks the nodeName, the nodeSelector and the required node affinity.
         return selects_node(self._pod.spec, node) and self._tolerates(node, lifecycle.NO_EXECUTE)
 
     def may_start_on(self, node: core.Node) -> bool:
@@ -160,14 +163,17 @@ def plan(
     `pods` are the DaemonSet's pods on that node, and `now_ns` is wall time. `held` means that a new pod has
     to wait for a back-off, because the node's earlier pods have failed or ended early.
     """
+    # Divides the pods into those that the DaemonSet owns, and those to release because their labels no longer
+    # match. A pod is "active" if it is neither finished nor being deleted.
     ownership = plan_ownership(daemon.owner, pods)
     min_ready_seconds = daemon.owner.spec.minReadySeconds
     active = sorted(filter(is_active, ownership.owned), key=_rank)
     available = [pod for pod in active if is_available(pod, min_ready_seconds, now_ns)]
     is_eligible = node is not None and daemon.may_start_on(node)
     if is_eligible and any(map(is_marked_node_lost, active)):
-        # The node was lost, is back, and has not yet reported its pods. Its old pod probably works, so it
-        # must not be replaced out of turn just because it is marked as not ready.
+        # The control plane marked the pod as not ready when it lost contact with the node. The node is back,
+        # but has not yet reported its pods. The old pod probably works, so it must not be replaced out of
+        # turn because of that mark.
         node_plan = DaemonNodePlan(in_update=True)
     elif is_eligible:
         has_terminating_pod = any(is_deleting(pod) and not is_finished(pod) for pod in ownership.owned)
