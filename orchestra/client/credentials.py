@@ -53,6 +53,7 @@ class Credentials(NamedTuple):
         if self.authorities:
             from orchestra.aio.rpc.contract import Tls
 
+            # Every master's certificate has this fixed DNS name, because its address may change.
             return Tls(self.authorities, self.certificate, self.key, server_name=CLUSTER_TLS_NAME)
         if self.certificate or ((self.token or self.token_file) and not is_loopback(address)):
             raise UsageError(
@@ -111,6 +112,7 @@ def credentials_of_context(context: Context) -> Credentials:
 
 def pod_file(name: str, environment: Mapping[str, str]) -> str:
     """Returns the text of one of this pod's ServiceAccount files, or "" outside of pods."""
+    # In a pod, this environment variable has the path of the folder with those files.
     folder = environment.get(service_account_files.FOLDER_VARIABLE)
     return read_text(f"{folder}/{name}") if folder else ""
 
@@ -119,6 +121,7 @@ def find_server(environment: Mapping[str, str] = os.environ) -> str:
     """Returns the masters' addresses, for a client that is given none. Raises: OrchestraError."""
     config = load_config(environment)
     named = environment.get("ORCHESTRA_SERVER") or config.contexts.get(config.current, Context()).server
+    # Orchestra adds a file with the masters' addresses to a pod's ServiceAccount files.
     return named or pod_file(service_account_files.SERVER, environment) or DEFAULT_SERVER
 
 
@@ -132,7 +135,8 @@ def find_credentials(
         except OrchestraError:
             if environment.get("ORCHESTRA_CONFIG"):
                 raise
-            # A system service may have inherited the HOME of a user whose files it cannot read.
+            # A system service may have inherited the HOME of a user whose files it cannot read. Continue with
+            # an empty configuration.
             config = Config("")
     found = credentials_of_context(_context_for(target, config, environment))
     folder = environment.get(service_account_files.FOLDER_VARIABLE)
@@ -154,8 +158,8 @@ def _context_for(target: str, config: Config, environment: Mapping[str, str]) ->
     for context in (current, *config.contexts.values()):
         if addresses.intersection((context.server or DEFAULT_SERVER).replace(" ", "").split(",")):
             return context
-    # The local cluster of `orchestra up` has no context, and must work although the current context is for a
-    # remote cluster.
+    # The cluster that `orchestra up` starts on this machine has no context. It must work even if the current
+    # context is for a remote cluster.
     is_local_cluster = all(map(is_loopback, addresses)) and not environment.get("ORCHESTRA_CONFIG")
     return Context() if is_local_cluster else current
 

@@ -1,4 +1,4 @@
-"""The state that the node autoscaler keeps in the store, so that a new leader can continue its work.
+"""The state that the node autoscaler keeps in the store, so that another control plane server can take over.
 
 The *provider* is the administrator's program that starts and stops machines. A *shape* is a kind of node that
 it offers, and an *order* is a request to it for more nodes. Each shape has a `ShapeRecord` with its open
@@ -28,7 +28,7 @@ STAGE_ANNOTATION: Final = "orchestra.dev/scale-down"
 DRAINING: Final = "draining"
 # The provider has been asked to remove the node.
 REMOVING: Final = "removing"
-# The provider has succeeded, and the node's agent is expected to stop.
+# The provider has succeeded, and the node's agent (its kubelet) is expected to stop.
 REMOVED: Final = "removed"
 
 # The back-off after a failure of the provider. It doubles with each further failure.

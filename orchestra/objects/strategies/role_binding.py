@@ -1,7 +1,8 @@
 """The API strategy for RoleBinding: its rules for writes, and how it is printed.
 
 A RoleBinding grants a Role or a ClusterRole to users, groups and ServiceAccounts in one namespace. The base
-class in `strategy.py` documents each attribute and hook of a strategy.
+class in `strategy.py` documents each attribute and hook of a strategy. `RoleBindingLike` is a RoleBinding or
+a ClusterRoleBinding.
 """
 
 from collections.abc import Sequence
@@ -46,9 +47,11 @@ class RoleBindingStrategy(Strategy["RoleBindingLike"]):
     """The strategy for RoleBindings, and the base class of the strategy for ClusterRoleBindings."""
 
     allows_create_on_update = True
+    # The function in `names` that checks metadata.name.
     name_syntax = "path_segment"
     columns = ("NAME", "ROLE", "AGE")
     wide_columns = ("USERS", "GROUPS", "SERVICEACCOUNTS")
+    # The output of `describe` has no section for Events.
     describes_events = "never"
     docs = DOCS
 

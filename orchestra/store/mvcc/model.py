@@ -2,6 +2,8 @@
 
 Ranges are [key, range_end), with etcd's conventions: an empty range_end means the single key, b"\\0" means
 all keys from `key` on.
+
+`@record` makes a hashable dataclass with slots, whose instances must not be changed.
 """
 
 from collections.abc import Sequence

@@ -39,8 +39,10 @@ class _StreamDigester:
 def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds: Sequence[int] = ()) -> None:
     """Unpacks a blob into `folder`, and verifies its digest and its diff id (the digest of the plain tar).
 
-    The folder may be used only if this returns. `thresholds` are the node's disk eviction thresholds, as for
-    `DiskBudget`. Raises: LayerRejected, OSError, ImageFailure.
+    `layer.blob` is the OCI descriptor of the compressed layer. The folder may be used only if this returns.
+    `thresholds` are the free bytes and inodes below which the node evicts pods, or empty for the defaults.
+
+    Raises: LayerRejected, OSError, ImageFailure.
     """
     blob = _StreamDigester(layer.blob.digest)
     archive = _StreamDigester(layer.diff_id)
@@ -48,12 +50,14 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
     # The disk space of the files so far, and their total length including sparse holes.
     size_bytes = 0
     length = 0
+    # Its `check` fails with ENOSPC when the free space comes close to the thresholds.
     disk_budget = DiskBudget(folder, thresholds)
 
     def count_work() -> None:
         """Counts a tar entry, or other work that costs about as much, and checks the limits."""
         nonlocal entries
         entries += 1
+        # The allowed number of entries grows with the compressed size.
         check_entries(entries, blob.byte_count)
         disk_budget.check()
 
@@ -64,11 +68,13 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
 
     pieces = archive.pass_through(decompressed(blob.pass_through(chunks)), check)
     reader = TarReader(pieces, count_work)
+    # It creates the files on disk.
     tree = LayerTree(folder / FILES_FOLDER, count_work)
     for entry in reader:
         size_bytes += entry.disk_bytes
         length += entry.size
         check_bytes(size_bytes, layer.blob.size)
+        # Sparse holes are limited too, because a later copy of a file may fill them.
         check_length(length)
         tree.add(entry, reader.contents(entry))
     # The digests also cover what follows the last entry.

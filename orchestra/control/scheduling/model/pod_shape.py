@@ -81,7 +81,8 @@ class PodShape:
     owner: str = ""
     # The features that the pod needs from the node's container runtime, such as "privileged".
     isolation: tuple[str, ...] = ()
-    # Why the pod cannot fall back to the host's network, such as "net.* sysctls", or "" if it can.
+    # Why the pod needs a network namespace of its own, such as "net.* sysctls", or "". Only a pod without
+    # such a reason can run on a node that has no pod network, where it shares the host's network.
     needs_pod_network: str = ""
     # The name of a NetworkPolicy that selects the pod, or "". It is only needed while the pod is scheduled.
     policy: str = ""
@@ -116,7 +117,9 @@ _MEMORY_PRESSURE = Toleration(
 
 
 def requests_of(pod: core.Pod) -> dict[str, int]:
-    """Returns the pod's effective requests, by resource.
+    """Returns the pod's effective requests, by resource: the containers' peak total, plus the pod's overhead.
+
+    `pod_amounts` computes them from a spec. An "amount" is a quantity as an integer, in millicores for cpu.
 
     During an in-place resize, a container counts with the larger of its old and its new request. If the
     resize is infeasible, only the old request counts. Source: Kubernetes' PodRequests.
@@ -171,6 +174,7 @@ def read_shape(pod: core.Pod, policy: str = "") -> PodShape:
     tolerations = [_toleration(t.key, t.operator == "Exists", t.value, t.effect) for t in spec.tolerations[:]]
     if pod.status.qosClass not in ("", "BestEffort"):
         tolerations.append(_MEMORY_PRESSURE)
+    # The host ports of the regular containers and the sidecars.
     ports = [port for port in long_running_ports(spec) if port.hostPort]
     has_affinity = spec.HasField("affinity") and spec.affinity.HasField("nodeAffinity")
     return PodShape(

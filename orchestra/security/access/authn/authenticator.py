@@ -4,9 +4,13 @@
 caller must also have a stored credential (see `CredentialCache`). So a revoked credential stops working at
 once, and no certificate needs to expire.
 
-An authority is one of the cluster's certificate authorities. After a rotation, the old authority is retired.
-An open cluster enforces no access control until `orchestra cluster secure` closes it. A join token lets a new
-machine join the cluster, and a session is the credential of a browser that shows the dashboard.
+A master is a control plane server, and a local caller is root or the master's own Unix user on its machine,
+outside of pods. An authority is one of the cluster's certificate authorities. After a rotation, the old
+authority is retired. An open cluster enforces no access control until `orchestra cluster secure` closes it,
+which sets `MasterKeys.is_secure`. A join token lets a new machine join the cluster, and a session is the
+credential of a browser that shows the dashboard.
+
+`Unavailable(not_done=True)` tells the client that its call had no effect, so that it may safely retry.
 """
 
 import hashlib
@@ -95,6 +99,7 @@ class Authenticator:
 
     async def identify(self, context: Context, token: str) -> Identity:
         """Authenticates a call, without checking for expiry. Raises: Unauthorized, Unavailable."""
+        # The call's connection. Its `authority` is the CA certificate that verified the client's certificate.
         origin = context.origin()
         certificate = context.peer_certificate()
         if not self._keys.is_secure and not (origin.has_tls and (token or certificate)):
@@ -131,6 +136,7 @@ class Authenticator:
             return
         when = f"{datetime.fromtimestamp(identity.expires_seconds, UTC):%Y-%m-%d %H:%M:%S} UTC"
         name = identity.user.name
+        # Only the users of join tokens lack the group system:authenticated.
         if AUTHENTICATED not in identity.user.groups:
             raise Unauthorized(f"the join token {identity.credential} expired at {when}: {_NEW_TOKEN}")
         own = self.caches[0].by_id.get(identity.credential)
@@ -143,6 +149,7 @@ class Authenticator:
 
     def identify_token(self, token: str, audiences: Sequence[str] = ()) -> Identity:
         """Returns the identity behind a stored token or a ServiceAccount's token. Raises: Unauthorized."""
+        # Only a stored token has an ID, which is its public part.
         if not (id_ := token_id(token)):
             return self._identify_service_account(token, audiences)
         credential = self.caches[0].by_id.get(id_)
@@ -164,6 +171,7 @@ class Authenticator:
             raise Unauthorized(f"{error}: {_HOW_TO_GET_CREDENTIALS}") from None
         if self._keys.is_master(subject, authority):
             return Identity(User(subject.name, (SUPERUSERS, AUTHENTICATED)))
+        # The cluster issues certificates that are valid for a TLS server only to masters.
         if subject.is_server:
             raise Unauthorized(
                 f'"{subject.name}" is not a master of this cluster any more: start it on an empty directory '
@@ -194,6 +202,7 @@ class Authenticator:
             # The signing key may be so new that this master has not received it yet.
             raise UnknownCredential(error.message) from None
         audiences = _matching_audiences(claims.audiences, wanted)
+        # `key` is the ID of the key that signed the token.
         if claims.key not in self._keys.unretired_authority_ids:
             raise RetiredToken(
                 f"the token is from a retired authority: get a new one with "
@@ -256,6 +265,7 @@ def _identity(credential: Credential) -> Identity:
     elif credential.type == Credential.USER:
         user = User(credential.name, (*credential.groups, AUTHENTICATED))
     else:
+        # It is a join token. Its group determines whether the machine may join as a master or as a node.
         group = (
             node_authorizer.MASTER_JOINERS
             if credential.type == Credential.MASTER_TOKEN

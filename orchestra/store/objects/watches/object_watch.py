@@ -9,6 +9,10 @@ A watch reads from up to three sources in turn:
 If the client is too slow, the cache drops the cursor, and the watch goes back to the second source. The
 "weight" of an event is about its size in bytes. A bookmark is a batch without events. `store.unguarded` is
 the plain key-value store, without the deadlines and the translation of errors that `GuardedStore` adds.
+
+A `Filter` has the kind, the key range and the selectors of a watch. An `EventFactory` turns stored values and
+their changes into the events that the client sees. `WatchCache.throttle` lets only one watch proceed in each
+iteration of the event loop, so that watches which are catching up do not starve Raft.
 """
 
 import asyncio
@@ -55,6 +59,7 @@ class ObjectWatch(Generic[ObjectT_co]):
         initial: bool | None = None,
         cache: WatchCache | None = None,
     ) -> None:
+        # Raises BadRequest if the field selector names a field that the kind lacks.
         object_filter.check()
         self._store = store
         self._filter = object_filter
@@ -114,7 +119,8 @@ class ObjectWatch(Generic[ObjectT_co]):
                 self._must_yield = True
             else:
                 batch = cursor.take()
-                # The cursor moves along a linked list of events. A next link with a weight has more of them.
+                # The cursor moves along a linked list of events. The next link's weight is 0 only if there is
+                # no such link yet.
                 self._must_yield = cursor.next_link_weight > 0
                 if batch is None and not self._must_yield:
                     await cursor.changed()
@@ -130,6 +136,7 @@ class ObjectWatch(Generic[ObjectT_co]):
             await wait_for_revision(self._store, self._revision)
             await self._throttle()
             result = await self._store.range(Range(*object_filter.keys()))
+            # It applies the selectors to many objects, and decodes few of them.
             bulk_filter = BulkFilter(object_filter, self._events.decoder)
             # `everything` means that the key range alone selects the objects.
             selected = result.kvs if object_filter.everything else await bulk_filter.all_selected(result.kvs)
@@ -139,6 +146,7 @@ class ObjectWatch(Generic[ObjectT_co]):
             return None
         events = []
         weight = 0
+        # A batch has at most CHUNK_KEYS objects, and ends once it weighs BATCH_BYTES.
         for _ in range(min(CHUNK_KEYS, len(kvs))):
             kv = kvs.popleft()
             events.append(self._events.existing(object_filter.kind, kv))
