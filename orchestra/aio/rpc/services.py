@@ -1,6 +1,7 @@
 """Builds a gRPC service's server methods and its client stub from its protobuf descriptor.
 
-This replaces the code that grpcio-tools would generate, which imports grpcio.
+This replaces the code that grpcio-tools would generate, which imports grpcio. `Channel`, `Call` and `Context`
+are Orchestra's own interfaces for a client's connection, a client's view of a call, and a handler's view.
 """
 
 from collections.abc import Awaitable, Callable

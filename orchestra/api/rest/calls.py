@@ -6,6 +6,10 @@ the memory that the bodies of all requests take together.
 
 A `Resource` is a kind as it is served in one API group and version, and its `stored` attribute is the kind
 under which the objects are stored. A custom kind is defined by a CustomResourceDefinition.
+
+`CALLER` is a context variable with the authenticated user of the current request, and collects the warnings
+for that user. An `Attributes` is one action to authorize: a verb on a resource. A `RequestTarget` is the
+parsed path and query of a request.
 """
 
 from collections import Counter
@@ -40,8 +44,9 @@ FieldValidation = Literal["Strict", "Warn", "Ignore"]
 
 # As in Kubernetes: twice the largest object, since JSON is longer than what is stored.
 BODY_BYTES_MAX: Final = 3 << 20
-# A body up to this size does not count against the BodyBudget. If its `estimate_work_bytes` is within this
-# size too, it decodes in a few milliseconds, so it is decoded on the event loop.
+# A body up to this size does not count against the BodyBudget. `estimate_work_bytes` expresses the work of
+# processing a body in bytes of plain text. If that is within this size too, the body decodes in a few
+# milliseconds, so it is decoded on the event loop.
 SMALL_BODY_BYTES: Final = 16 << 10
 # The limits of the BodyBudget: for the bodies of one user, and for those of all users.
 _CALLER_BYTES_MAX: Final = 48 << 20
@@ -121,6 +126,7 @@ class BodyBudget:
             raise TooManyRequests(
                 "this master holds too many large requests at once: try again",
                 retry_after_ms=1000,
+                # The request had no effect, so the client may safely retry it.
                 not_done=True,
             )
 
@@ -265,6 +271,7 @@ class RestCall:
         response_format = formats.negotiate(accept, conversions, is_custom=is_custom)
         if "pretty" in self.query:
             return response_format._replace(pretty=self.query.flag("pretty"))
+        # These are programs whose output people read, such as curl.
         if self.request.header("user-agent").startswith(formats.PRETTY_USER_AGENTS):
             return response_format._replace(pretty=True)
         return response_format
@@ -289,6 +296,7 @@ class RestCall:
         step = partial(decode, self.media_type, body, values_max=limit)
         # YAML is slow to parse, and an alias (`*name`) can expand a few bytes into many values.
         is_slow_yaml = "yaml" in self.media_type and (b"*" in body or len(body) > _SHORT_YAML_BYTES)
+        # A resource is slow to load while its large custom schema has yet to be compiled.
         is_slow = is_slow_yaml or (resource is not None and resource.is_slow_to_load)
         # "decoding" names the queue in which such calls wait for their turn.
         return await compute_in_thread_if(
@@ -376,6 +384,7 @@ class RestCall:
         previous = None
         async for chunk in chunks:
             if previous:
+                # `begin` sends the response's status and headers, and sets `has_begun`.
                 if not self.request.has_begun:
                     await self.request.begin(200, (*headers, *self.extra_headers()))
                 await self.request.write(previous, WRITE_TIMEOUT_SECONDS)

@@ -4,9 +4,18 @@ A Ready lists what the "driver", which does Raft's I/O, has to persist, send and
 only work that needs no disk. The driver processes those while it waits for a slow write of the current Ready.
 Section numbers refer to Ongaro's Raft thesis.
 
-`state.py` documents the fields of `RaftState`. Its `chunks` are received parts of a snapshot that have to be
-written, `snapshots_wanted` lists the followers that need a snapshot, and `is_alone` means that the cluster
-has only this member.
+`state.py` documents the fields of `RaftState`. These are the less obvious ones:
+
+    node               this member's id
+    is_alone           whether the cluster has only this member
+    is_vote_unsaved    whether the term or the vote is not durable yet
+    log.durable        the index of the last entry on this member's disk
+    unwritten_bytes    the size of the entries that were appended since the last Ready
+    reads.answers      the read indexes that the driver's linearizable reads have to wait for
+    chunks             received parts of a snapshot that have to be written
+    pending_snapshot   a completely received snapshot that the driver has yet to install
+    snapshots_wanted   the followers that need a snapshot
+    removed_followers  removed members that may not know of their removal yet
 """
 
 from dataclasses import replace
@@ -44,9 +53,11 @@ def make_ready(state: RaftState) -> Ready | None:
     """Collects what the driver has to do next, or returns None if there is nothing, for `RaftCore.ready`."""
     if state.is_leader:
         _do_leader_work(state)
+    # Forwards the queued reads to the leader, or on the leader sends the heartbeats that confirm them.
     flush_reads(state)
     log = state.log
     is_vote_unsaved = state.is_vote_unsaved
+    # The entries that are not durable yet.
     entries = log.begin_persist()
     state.unwritten_bytes = 0
     if entries and state.is_leader and state.is_alone:
@@ -117,6 +128,8 @@ def make_interim_ready(state: RaftState) -> Ready | None:
     if state.is_leader:
         _do_leader_work(state)
     flush_reads(state)
+    # A candidate's vote requests wait for the disk. Meanwhile it tells the other voters its new term, so that
+    # they do not become candidates in the same term.
     announce_term(state)
     send_now: list[Message] = []
     held: list[Message] = []
@@ -215,7 +228,7 @@ def discard_unpersisted(state: RaftState, ready: Ready) -> bool:
         return False
     state.uncommitted_bytes = 0
     log.discard_unpersisted()
-    # One of the discarded entries may have been a configuration.
+    # One of the discarded entries may have been a configuration, so rebuild the leader's list of followers.
     update_followers(state, log.last_index + 1)
     reads = [*ready.reads, *state.reads.answers]
     state.reads.answers = [_limit_read_index(read, log.last_index) for read in reads]

@@ -2,8 +2,9 @@
 
 This corresponds to the kubelet's eviction manager, and also provides the node's pressure conditions. The node
 agent runs one `EvictionManager`. `node/pressure.py` measures the node and ranks the pods. A `Shortage` is an
-eviction signal, such as available memory, that is below its threshold. A worker is the task that runs one
-pod.
+eviction signal, such as available memory, that is below its threshold in `settings.eviction`. A worker is the
+task that runs one pod, and the registry has all workers. A container's `run` is the number of its current
+start.
 """
 
 from __future__ import annotations
@@ -109,12 +110,13 @@ class EvictionManager:
 
     async def run(self) -> None:
         """Checks the node and its pods periodically, and evicts one pod at a time. It never returns."""
+        # The node's image store, or None if the node pulls no images.
         images = self._context.images
         while True:
             await asyncio.sleep(self._context.settings.pressure_interval_seconds)
             shortages = self._shortages()
             if images is not None and _has_disk_shortage(shortages):
-                # Unused images are removed before any pod is evicted.
+                # Unused images are removed, until the shortage is over, before any pod is evicted.
                 for image in await images.prune(lambda: not _has_disk_shortage(self._shortages())):
                     log.warning("removed an unused image, because the disk is nearly full", image=image.id)
                 shortages = self._shortages()
@@ -152,6 +154,7 @@ class EvictionManager:
 
     def _is_evicting(self) -> bool:
         """Whether an evicted pod is still stopping. Freeing its resources may already end the pressure."""
+        # `failure` is set, with the reason, once the agent has decided to fail the pod.
         return any(
             worker.state.failure is not None and events.is_eviction(*worker.state.failure)
             for worker in self._registry.active_workers()
@@ -200,17 +203,17 @@ class EvictionManager:
         self, worker: PodWorker, used: dict[str, int], signal: EvictionSignal
     ) -> Candidate:
         """Describes a pod's use of memory or process IDs. The keys of `used` are pod uids and containers."""
-        # This uses the allocated resources, because a resize that the node has refused must not protect a
-        # pod.
+        # Use the pod with the resources that the node has allocated to it, because an in-place resize that
+        # the node has refused must not protect it from eviction.
         pod = worker.resizer.allocated()
         resource = _RESOURCE_OF.get(signal, "")
         # (name, used, requested) of each container.
         parts = []
         for container in pod.spec.containers:
             state = worker.state.container(container.name)
-            name = worker.runner.name(container.name, state.run if state is not None else 0)
+            runtime_name = worker.runner.name(container.name, state.run if state is not None else 0)
             requested = amounts_of(container.resources.requests).get(resource, 0)
-            parts.append((container.name, used.get(name, 0), requested))
+            parts.append((container.name, used.get(runtime_name, 0), requested))
         total = used.get(worker.uid, sum(part[1] for part in parts))
         requested = pressure.request_of(pod, resource)
         return Candidate(worker.uid, pod.spec.priority, total, requested, tuple(parts))
@@ -222,6 +225,7 @@ class EvictionManager:
         return Candidate(worker.uid, worker.pod.spec.priority, used, requested)
 
     async def _evict(self, worker: PodWorker, why: str) -> None:
+        """Sends the pod's worker the message to fail the pod, without a grace period."""
         log.warning("evicting a pod", pod=worker.title, why=why)
         await self._registry.tell(worker, events.PodFailed(events.EVICTED, why, grace_ns=0))
 

@@ -1,11 +1,22 @@
-"""Runs one `CopyCommand` on the directory of a PersistentVolume, inside the agent's copier process.
+"""Runs one `CopyCommand` on the directory of a PersistentVolume, in a child process of the agent.
 
-The leading master composes moves, replicas, snapshots and backups of these commands. copies_v1.proto defines
-each verb, and `home.py` describes the folders that the commands name.
+The control plane moves, replicates, snapshots and backs up volumes by sending sequences of these commands.
+A `VolumeHome` manages the folders in the volume's directory, which the commands name. The "data folder" has
+the live data that pods mount, and the others have copies and snapshots. The verbs are:
 
-A transfer is received into a folder called the "draft", which then becomes the command's `target`. A result's
-`kept` means that the `target` folder exists, or for LOOK that the data folder exists. `home.hashes` is the
-file with a folder's cached block hashes, by which a transfer skips unchanged blocks.
+    SEND, RECEIVE   the two ends of a transfer of the folder `source` to another node
+    COPY            both ends on this node
+    EXPORT, IMPORT  send a folder to a backup, and receive it from one
+    INSTALL         make `source` the data folder, and rename the old one to `target`; only once for each
+                    `task`, which is the id of a move or a restore
+    RETIRE          rename the data folder to `target`
+    REMOVE          remove `folders`
+    CHECK, LOOK     fail if the data folder is missing, or report whether it exists
+
+A transfer is a stream of messages called "frames". It is received into a folder called the "draft", which
+then becomes the command's `target`. A result's `kept` means that the `target` folder exists, or for LOOK that
+the data folder exists. `home.hashes` is the file with a folder's cached block hashes, by which a transfer
+skips unchanged blocks.
 """
 
 import contextlib
@@ -30,7 +41,7 @@ def run_command(
     """Runs a command on the volume whose directory is `path`. Raises: OrchestraError, OSError.
 
     `frames` connects to the other side of a transfer. `pause` pauses the volume's pods. `thresholds` are the
-    node's disk eviction thresholds, as for `DiskBudget`.
+    free bytes and inodes below which the node evicts pods. A received copy must leave that much free.
     """
     if command.verb == CopyCommand.LOOK:
         return CopyResult(kept=(path / DATA_FOLDER).is_dir())

@@ -54,6 +54,7 @@ def _measure(folders: Sequence[str]) -> wire.DiskReport:
     report = wire.DiskReport()
     for folder in folders:
         try:
+            # The master strips trailing slashes, so "" is the root directory.
             disk = os.statvfs(folder or "/")
         except OSError:
             # Sizes of 0 mean that this node has no such folder.

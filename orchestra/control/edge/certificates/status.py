@@ -3,7 +3,9 @@
 `issuer.py` computes a `CertificateStatus` for each Secret: the certificate's hosts, issuer and validity, the
 time of the next attempt, and any problem. This module writes these statuses into STATUS_ANNOTATION of each
 requester (an Ingress or a Gateway), and records an Event for each change. `controllers.py` runs it on the
-leader.
+leader (the master that runs the controllers).
+
+A `RequesterIndex` has each requester in `objects`, and the requesters of each Secret in `secrets`.
 """
 
 import json
@@ -34,9 +36,11 @@ def events_for_change(
     """Returns (type, reason, message) of the Events for a change of a certificate's status.
 
     The `issuer` is CLUSTER for the cluster's own CA, the URL of an ACME directory, or "" for a user's Secret.
+    `begins` and `expires` are the validity period, and are 0 while there is no certificate.
     """
     events: list[tuple[EventType, str, str]] = []
     secret = f'the Secret "{after.secret}"'
+    # `summarize` joins the first few items with semicolons, and counts the rest.
     hosts = summarize(after.hosts).replace(";", ",")
     issuer = "the cluster's authority" if after.issuer == CLUSTER else urlsplit(after.issuer).netloc
     is_new = before is None or (
@@ -71,6 +75,7 @@ class CertificateStatusReconciler:
         statuses: Mapping[SecretKey, CertificateStatus],
     ) -> None:
         self.queue: WorkQueue[RequesterRef] = WorkQueue(rng=context.objects.rng)
+        # The caches that must be synced before the workers start. This reconciler reads none itself.
         self.informers: tuple[Informer, ...] = ()
         self._objects = context.objects
         self._requesters = requesters

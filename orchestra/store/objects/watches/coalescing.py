@@ -1,7 +1,8 @@
 """Merges bursts of watch events for an informer whose cache no controller uses yet.
 
-A master that is not the leader keeps its informers filled, so that it can take over quickly. It needs only
-the last state of each object, whereas a pod is written three times within moments of its creation.
+Of the masters (the control plane servers), only the leader runs the controllers. The others keep their
+informers filled, so that they can take over quickly. They need only the last state of each object, whereas a
+pod is written three times within moments of its creation.
 """
 
 import asyncio
@@ -26,6 +27,7 @@ class Coalescer:
 
     def __init__(self, clock: Clock) -> None:
         self._now_ns = clock.monotonic_ns
+        # With the debt limit, the rate counts as exceeded for at most a second after a burst of any size.
         self._pace = TokenBucketLimiter(CHANGES_PER_SECOND, burst_seconds=2, debt_limit_ns=NS_PER_SECOND)
         # The watch, while `coalesce` reads ahead in it. Setting this to None ends the reading.
         self._watch: ObjectWatch | None = None
@@ -60,5 +62,6 @@ class Coalescer:
     def flush(self) -> None:
         """Makes a running call of `coalesce` return soon."""
         if self._watch is not None:
+            # The watch then returns a batch even without events, which ends the wait in `coalesce`.
             self._watch.request_progress()
             self._watch = None

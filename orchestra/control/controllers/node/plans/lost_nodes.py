@@ -1,7 +1,8 @@
-"""The ordered set of lost nodes, that is, nodes whose agents are disconnected from the leading master.
+"""The ordered set of lost nodes, that is, nodes whose agents have lost their connection to the control plane.
 
-`node.health` updates it with each change, so that counting the lost nodes needs no pass over all nodes. All
-times are monotonic.
+An agent is the node daemon, like the kubelet. The node controller's module `health.py` updates the set
+whenever an agent's state changes, so that counting the lost nodes needs no pass over all nodes. All times are
+monotonic.
 """
 
 from bisect import bisect_left, insort
@@ -58,8 +59,8 @@ class LostNodes:
     def eviction_at_ns(self, name: str, since_ns: int, interval_ns: int) -> int | None:
         """Returns when a lost node's pods may be evicted while most nodes are lost. None if it is not lost.
 
-        Starting at `since_ns`, the pods of one node are evicted per interval, the earliest loss first. The
-        first node waits for a whole interval too, because all nodes may return.
+        Starting at `since_ns`, when that disruption began, the pods of one node are evicted per interval, the
+        earliest loss first. The first node waits for a whole interval too, because all nodes may return.
         """
         at_ns = self._lost_at_ns.get(name)
         if at_ns is None:
