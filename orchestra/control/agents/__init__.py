@@ -1,8 +1,9 @@
 """The leader's side of the agents: their sessions, the updates that they are sent, and their reports.
 
-An agent runs on each node. Its *session* is the one long-lived gRPC stream that it keeps open to the leading
-master. The leader sends *updates* down the stream (a new, changed or removed object; `Order` in
-`agent_v1.proto`), and the agent sends heartbeats and status reports up.
+An agent runs on each node, like a kubelet. Its *session* is the one long-lived gRPC stream that it keeps open
+to the leader, which is the master (control plane server) that runs the controllers. The leader sends
+*updates* down the stream (a new, changed or removed object; `Order` in `agent_v1.proto`), and the agent sends
+heartbeats and status reports up.
 
 `api/grpc` accepts an agent's stream and passes it to `hub.AgentHub`, which opens a session for it and owns
 everything else in this package. Start reading there. From the top layer down:
@@ -11,7 +12,7 @@ everything else in this package. Start reading there. From the top layer down:
     restore_detection     notices that the store was restored from a backup, and may be older than the nodes
     feeds/                decide which objects each agent is sent
     health/               node leases, and the detection of failed agents and unreachable masters
-    requests/             logs, exec and usage queries, on behalf of API clients
+    requests/             logs, exec and queries of CPU and memory usage, on behalf of API clients
     sessions, session     the table of open sessions, and the state of one session
     delivery/             queues, merges and encodes updates
     reports/              writes what agents report to the API

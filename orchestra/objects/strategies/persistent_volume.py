@@ -1,11 +1,11 @@
 """The API strategy for PersistentVolume: its rules for writes, and how it is printed.
 
 A PersistentVolume is storage that outlives the pods that use it. The base class in `strategy.py` documents
-each attribute and hook of a strategy.
+each attribute and hook of a strategy, and that module finds `STRATEGY` by its name.
 
-A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
-a warning, because Orchestra 0.4.0 accepted such objects. `errors.with_kubernetes_*` records the field path or
-reason that Kubernetes reports, where ours differs.
+A violation that is added to `errors.lenient` rejects only writes through Kubernetes' REST API. Writes through
+Orchestra's own gRPC API just get a warning, because Orchestra 0.4.0 accepted such objects.
+`errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
 """
 
 from collections.abc import Iterator, Sequence
@@ -75,6 +75,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
     Source: Kubernetes' ValidatePersistentVolume and ValidatePersistentVolumeUpdate.
     """
 
+    # The kind does not use metadata.generation.
     has_generation = False
     columns = (
         "NAME", "CAPACITY", "ACCESS MODES", "RECLAIM POLICY", "STATUS", "CLAIM", "STORAGECLASS",
@@ -94,7 +95,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
 
     def prepare_status_update(self, new: storage.PersistentVolume, old: storage.PersistentVolume) -> None:
         if new.status.phase == old.status.phase and not new.status.HasField("lastPhaseTransitionTime"):
-            copy_field("lastPhaseTransitionTime", new.status, old.status)
+            copy_field("lastPhaseTransitionTime", target=new.status, source=old.status)
 
     def validate_before_defaults(
         self, errors: FieldErrors, obj: storage.PersistentVolume, old: storage.PersistentVolume | None
@@ -111,6 +112,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
         )
 
         spec = obj.spec
+        # `detail` would be the explanation in the error for an empty list.
         validate_access_modes(errors, spec.accessModes, "spec.accessModes", detail="")
         if not spec.capacity:
             errors.required("spec.capacity")
@@ -132,6 +134,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
                 errors.required("spec.nodeAffinity.required", "must specify required node constraints")
         _validate_source(errors, spec)
         if spec.HasField("volumeAttributesClassName"):
+            # The name has to be a DNS subdomain. The last argument is the error's text if it is empty.
             errors.check_required(
                 "spec.volumeAttributesClassName",
                 spec.volumeAttributesClassName,
@@ -181,6 +184,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
         )
         from orchestra.objects.validation.storage import class_annotation_warnings
 
+        # Warns if the StorageClass is named in the deprecated beta annotation.
         yield from class_annotation_warnings(obj.metadata)
         if _MOUNT_OPTIONS in obj.metadata.annotations:
             message = 'deprecated since v1.31; use "mountOptions" attribute instead'
@@ -212,6 +216,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
         ]
 
     def describe(self, out: Description, obj: storage.PersistentVolume, related: Sequence[ApiObject]) -> None:
+        """Writes the text of the `describe` command to `out`. This kind needs no `related` objects."""
         from orchestra.objects.printers.fields import describe_message
 
         spec = obj.spec
@@ -241,6 +246,7 @@ def _validate_source(errors: FieldErrors, spec: storage.PersistentVolumeSpec) ->
 
     source = spec.persistentVolumeSource
     # Orchestra 0.4.0 could mount such volumes, so the checks that were added since then are lenient.
+    # `validate_source` returns the name of the source's field that is set.
     if validate_source(errors, source, "spec", ran_in_0_4=True) == "csi":
         errors.require_fields("spec.csi", source.csi, "volumeHandle")
     if source.HasField("local") and not spec.nodeAffinity.required.nodeSelectorTerms:

@@ -1,9 +1,10 @@
 """Decides, without I/O, when a TLS Secret needs an ACME order, for which hosts, and what to record about it.
 
-`issuer.py` and `acme_orders.py` call these functions with the records that the leader has persisted. The
-`record_*` functions return the changes to store, in which None deletes a record. A "wait" is the record of a
-back-off after a failure. The authority is the ACME server, and ARI is its way to suggest when to renew (RFC
-9773). All times are Unix times, and all durations are seconds.
+`issuer.py` and `acme_orders.py` run on the leader (the master that runs the controllers), and call these
+functions with the records that they have persisted. The `record_*` functions return the changes to store, in
+which None deletes a record. A "wait" is the record of a back-off after a failure. The authority is the ACME
+server, and ARI is its way to suggest when to renew (RFC 9773). All times are Unix times, and all durations
+are seconds.
 
 A record was written at `since`, and expires at `keep`. `until` is the end of a wait or the time to renew, and
 `is_demanded` means that the authority has set that time, by Retry-After or ARI. `text` is the error of a
@@ -13,6 +14,10 @@ An attempt is charged to the rate limits before the authority is contacted, and 
 needed. So a leader that dies has counted too much, never too little. The "duplicate limit" is the limit of
 certificates for exactly the same hosts. The `until` of its record is when the last such certificate has had a
 third of its lifetime. From then on a renewal is "due", and no rate limit delays it.
+
+`rate_limits` also defines the limits of a host's failed validations (`validation_limit`), of orders in all
+and per namespace (`order_limits`), and of certificates per registered domain (`domain_limits`).
+`replacement_limit` caps the renewals that ARI requests, in case it always asks for an immediate one.
 """
 
 import zlib
@@ -178,6 +183,7 @@ def _issuing_limits(
         return []
     if 0 < _renewal_requested_at(wanted, hosts, records) <= now:
         return [rate_limits.replacement_limit(hosts)]
+    # There has been a certificate for exactly these hosts, which exempts the order from the other limits.
     if rate_limits.is_renewal(records, hosts):
         return [rate_limits.duplicate_limit(hosts)]
     return [
@@ -213,6 +219,7 @@ def _waits(
     """Returns (end, reason) for the waits with these keys and for exhausted limits. An end may be past."""
     waits = [(records[key].until, records[key].text) for key in keys if key in records]
     for limit in limits:
+        # `free_at` is when the limit allows one more use. `what` is a phrase like "orders in three hours".
         if at := rate_limits.free_at(records, limit):
             waits.append((at, f"the limit of {limit.capacity} {limit.what} is reached"))
     return waits

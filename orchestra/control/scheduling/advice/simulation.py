@@ -1,9 +1,10 @@
 """Simulates scheduling the pods of a workload one after the other, including preemption and rollouts.
 
-`explanation.py` and `search.py` use it for `orchestra why`. The "subject" is the pod or workload that the
-user asks about. The "model" is a simulated copy of the cluster, and a "trial" is a block whose changes to it
-are undone. A "shape" has the fields of a pod that affect scheduling. A "draft" is a pod that does not exist
-yet.
+`explanation.py` and `search.py` use it for `orchestra why`, the command that explains why pods are not
+scheduled. The "subject" is the pod or workload that the user asks about. The "model" is a simulated copy of
+the cluster, and its `view` records which pod is on which node. A "trial" is a `with` block whose changes to
+the model are undone. A "shape" has the fields of a pod that affect scheduling. A "draft" is a pod that does
+not exist yet.
 """
 
 from collections.abc import Container, Sequence
@@ -58,6 +59,8 @@ def blocking_reasons(
     """
     found = []
     spec = pod.spec
+    # `subject.refusal` is why admission refuses to create the subject's pods, or "". `admission_refusal` is
+    # the same for the LimitRanges and ResourceQuotas in the model.
     refusal = subject.refusal if is_draft(pod) else ""
     if not refusal:
         refusal = model.admission_refusal(pod)
@@ -85,6 +88,7 @@ def preempt(
     """
 
     def occupants(node: str) -> list[preemption.Occupant]:
+        """Returns the possible victims on a node, each with the PodDisruptionBudgets that select it."""
         found = []
         for each in model.pods_on(node):
             # `mirrored_hash` is set only on the mirror of a static pod, which cannot be preempted.
@@ -98,6 +102,7 @@ def preempt(
                 )
         return found
 
+    # No placed pod has a priority below `lowest_priority`.
     if priority <= model.lowest_priority:
         return None
     return preemption.choose_preemption(model.cycle, shape, occupants, pod.status.nominatedNodeName)
@@ -127,8 +132,8 @@ def simulate(
             outcome.placements.append(placement)
             continue
         outcome.stuck = outcome.stuck or step.pod
-        # The pods of a DaemonSet are independent. For other workloads, the first stuck pod ends the
-        # simulation.
+        # BY_NODE means a DaemonSet, whose pods are independent. For other workloads, the first stuck pod ends
+        # the simulation.
         if subject.order is not ReplacementOrder.BY_NODE:
             break
     return outcome
@@ -152,6 +157,7 @@ def _place(model: SimulatedCluster, subject: SchedulingSubject, step: PlacementS
         for uid in [victim.pod.metadata.uid for victim in found.victims]:
             victims.append(model.display_name(pod.metadata.namespace, uid))
             model.set_pod(uid, None)
+    # `snapshot.storage` simulates the cluster's volumes and their free space.
     if model.snapshot.storage is not None and claim_names(pod):
         # Charge the space for the pod's new volumes to the node, until the trial ends.
         model.during_trial(model.snapshot.storage.used_by(model.view, pod, node))

@@ -62,7 +62,8 @@ def choose_certificates(
         if not name or not HOST_NAME_PATTERN.fullmatch(name):
             continue
         candidates = [key for key in _matching_keys(name) if key in own]
-        # A front without a `target_port` is one of the nodes' own ports, which all namespaces share.
+        # A Gateway's own front has a `target_port`, to which the Gateway's Service leads. A front without one
+        # is a port of the nodes themselves, which all namespaces share.
         if candidates and candidates[0][0] != name and not front.target_port:
             candidates = _inheritable(candidates, own, its_hosts)
         if candidates:
@@ -80,11 +81,11 @@ def _inheritable(keys: list[_Key], own: Mapping[_Key, str], hosts: list[routes.H
     if not hosts:
         return keys
     namespaces = {key: own[key].partition("/")[0] for key in keys}
+    # The namespaces whose wildcards may serve the host, or None unless all its rules come from Ingresses.
     trusted = trusted_namespaces(hosts[0])
     if trusted is None:
         # The name belongs to a Gateway API route. An Ingress's wildcard must not replace the certificate of
-        # the Gateway's listener.
-        # That listener is the first host without `one_label`.
+        # the Gateway's listener, which is the first host without `one_label`.
         listener = next((key for key in keys if not key[1]), keys[0])
         trusted = {namespaces[listener]}
     return [key for key in keys if namespaces[key] in trusted]
