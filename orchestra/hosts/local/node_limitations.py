@@ -31,6 +31,8 @@ _CONSEQUENCES: Final = {
         "Images are ignored except for pushed folders, volumes are not mounted, and pods see all files of "
         "this user"
     ),
+    # POD_NETWORK is True if pods get addresses of their own. Without that, they share the node's ports, and
+    # $PORT tells a container which port of the node stands for its first containerPort.
     POD_NETWORK: "Cluster IPs and DNS do not work, and a program has to listen on $PORT or on a free port",
     "LimitsEnforced": "",
 }
@@ -79,7 +81,7 @@ def _is_pending(node: core.Node, condition: core.NodeCondition, data_dir: Path |
     message_text = condition.message
     if condition.type == POD_NETWORK and USER_LABEL in node.metadata.labels and NO_RANGE not in message_text:
         # This message says that images which version 0.4.0 has unpacked prevent the use of subordinate ids.
-        # It is outdated if those images are gone.
+        # It is outdated if those images are gone. They are recognized by having no recorded uid and gid maps.
         if data_dir is not None and f"images {rootless.PREDATE_IDS_MESSAGE}" in message_text:
             from orchestra_agent.images.layout import ImageStoreLayout
 
@@ -104,5 +106,6 @@ async def find_node_limitations(client: "Client", data_dir: Path | None = None) 
     # After a timeout, the warnings include the message of a node that still has no pod CIDR.
     with contextlib.suppress(TimeoutError):
         await watch_objects_until(client, NODE, "", have_tried, _NETWORK_SETUP_SECONDS)
+    # Without user namespaces, subordinate ids cannot be used either.
     why_no_ids = rootless.why_no_ids() or rootless.why_no_namespaces()
     return limitation_warnings((await client.list(NODE)).items, why_no_ids)

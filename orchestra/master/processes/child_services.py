@@ -1,8 +1,11 @@
 """The methods that a master's parent process offers to each of its child processes.
 
 In a master that runs as several processes, only the parent has the store, the leader election, the audit log
-and the table of image uploads. `parent.py` creates a `ParentService` for each child. The child calls its
-methods by name over the link (`link.py`), from `child.py`, `linked_backend.py` and `linked_store.py`.
+and the table of image uploads. One child is the *control plane*, which runs the scheduler and the controllers
+and serves the node agents. The other children, the *API processes*, serve API requests.
+
+`parent.py` creates a `ParentService` for each child. The child calls its methods by name over its connection
+to the parent (`link.py`), from `child.py`, `linked_backend.py` and `linked_store.py`.
 """
 
 import asyncio
@@ -30,7 +33,9 @@ class ParentProcess(Protocol):
 
     def startup_info(self) -> StartupInfo: ...
 
-    def broadcast_state(self) -> None: ...
+    def broadcast_state(self) -> None:
+        """Sends the master's current state to all children at once, ahead of the periodic update."""
+        ...
 
     async def wait_for_unused_term(self) -> LeaderTerm: ...
 
@@ -38,13 +43,18 @@ class ParentProcess(Protocol):
 
 
 class ParentService(StoreService):
-    """Serves one child: the store's methods, which it inherits, and everything else that the child needs."""
+    """Serves one child: the store's methods, which it inherits, and everything else that the child needs.
+
+    `parts` has the components of the parent process, and its `backend` is the open store with the leader
+    election. `revision` is the store's newest revision, in memory that all processes share.
+    """
 
     def __init__(
         self, parts: MasterParts, parent: ParentProcess, link: ProcessLink, revision: SharedRevision
     ) -> None:
         super().__init__(parts.backend.store, link, revision)
         assert parts.backend.members is not None
+        # Lists and changes the members of the store's Raft group.
         self._members: Members = parts.backend.members
         self._parts = parts
         self._parent = parent
@@ -64,6 +74,7 @@ class ParentService(StoreService):
         self.live_addresses = parts.backend.live_addresses
         self.begin_upload = self._uploads.begin
         self.end_upload = self._uploads.end
+        # Appends a line to the audit log.
         self.add_audit_line = parts.backend.gate.audit.add_line
         # Sets whether this master's caches are still being filled. An election then prefers other masters.
         self.set_cold = parts.backend.set_cold

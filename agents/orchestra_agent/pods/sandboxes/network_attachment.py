@@ -6,7 +6,8 @@ hostNetwork, or if the node has no pod network. It then gets a port of the node 
 A rootless node agent, which runs as an unprivileged user, keeps its pod network in a separate network
 namespace. Cluster IPs work only inside that namespace.
 
-The pod's stage is OPENING until its sandbox exists, and CLOSED once the pod has ended.
+The pod's stage is OPENING until its sandbox exists, and CLOSED once the pod has ended. Pods outlive a restart
+of the agent, and the "previous agent" is the process before that restart.
 """
 
 import os
@@ -52,7 +53,8 @@ class NetworkAttachment:
         self._uid = pod.metadata.uid
         self._state = state
         self._context = context
-        # The node's pod network. Its `layout` has the node's address ranges, and is None without a pod
+        # The node's pod network. Its `pool` allocates pod addresses, and its `rules` are the nftables rules
+        # for Services and hostPorts. Its `layout` has the node's address ranges, and is None without a pod
         # network.
         self._links = context.network
         self._policies = context.network.policies
@@ -116,6 +118,7 @@ class NetworkAttachment:
             or is_ingress_proxy(self._pod)
         ):
             return
+        # With `ignores_images`, the node pulls no images, and all containers run on its own files.
         if images is not None and not self._context.settings.ignores_images:
             for reference in {each.image for each in (*spec.initContainers, *spec.containers) if each.image}:
                 if not await images.is_pushed_folder(reference):
@@ -124,6 +127,7 @@ class NetworkAttachment:
 
     @property
     def _is_selected_by_policy(self) -> bool:
+        """Whether a NetworkPolicy selects the pod now, or did when the node admitted it."""
         return self._state.selected_by_policy or self._policies.selects(self._uid)
 
     @property
@@ -178,9 +182,11 @@ class NetworkAttachment:
             return
         self._reserved_ports = self.ports
         if self.has_own_namespace:
+            # The pod's link exists already. From now on it is repaired if something changes or deletes it.
             self._links.adopt(self._uid, self.addresses[0], self._open_namespace)
             published = self._publish_host_ports()
             # These entries only reserve ports of the node, so they have no container, name or containerPort.
+            # `fixed` means that the manifest has named the port, and the node has not chosen it.
             self._reserved_ports = {
                 "": [
                     HostPort("", 0, port.hostPort, port.protocol, port.hostIP, fixed=True)
@@ -207,6 +213,7 @@ class NetworkAttachment:
         await self._policies.enforce(self._uid, was_selected=self._state.selected_by_policy)
         if self._publish_host_ports():
             # A hostPort must not capture a loopback address at which a program listens on the same port.
+            # The scan finds such programs, and exempts their addresses from the rules.
             await self._links.loopback.scan()
             await self._links.rules.sync()
             if self._links.rules.error:

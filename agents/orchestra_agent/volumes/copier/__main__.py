@@ -1,8 +1,10 @@
 """The entry point of the copier, the agent's child process that runs one command on a PersistentVolume.
 
-`server/streams/volume_copies.py` starts it. The arguments are the volume's directory, the node's lock file
-for pausing containers, the file descriptor of a socket to the agent, the serialized `CopyCommand` in hex, and
-the disk's eviction thresholds (bytes and inodes).
+A command is one step of a volume's move, replication, snapshot or backup, such as sending its files.
+
+`server/streams/volume_copies.py` starts the copier. The arguments are the volume's directory, a lock file
+that lets only one copier of the node pause containers at a time, the file descriptor of a socket to the
+agent, the serialized `CopyCommand` in hex, and the disk's eviction thresholds (bytes and inodes).
 
 The data of a copy passes through standard input and output; see `frames.py`. The socket carries lines of
 JSON. The copier sends `{"pause": true}`, and the agent answers with a pid of each container that uses the
@@ -45,6 +47,7 @@ def main(volume_directory: str, lock: str, descriptor: str, command: str, *thres
 
     @contextlib.contextmanager
     def pause() -> Iterator[None]:
+        """Freezes the containers that use the volume during the block, so that the copy is consistent."""
         send_to_agent(pause=True)
         with paused(json.loads(agent.readline()), Path(lock)):
             yield

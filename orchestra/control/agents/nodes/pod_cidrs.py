@@ -1,7 +1,8 @@
 """Allocates each node's pod CIDRs ("ranges") from the cluster's pod range, when its agent registers.
 
 This is the job of Kubernetes' node IPAM controller. The cluster's pod ranges, one for each IP family, are in
-an annotation of the ServiceCIDR named "kubernetes". `hub.AgentHub` calls `PodCidrAllocator.assign`.
+an annotation of the ServiceCIDR named "kubernetes", separated by commas. `hub.AgentHub`, the server for the
+agents' sessions, calls `PodCidrAllocator.assign`.
 
 A range is taken for as long as a Node has it in its spec, so no range can leak. Each assignment also writes a
 store key that is named after the range, on the condition that this key is unchanged since the Nodes were
@@ -43,13 +44,16 @@ def _networks(texts: Iterable[str]) -> list[Network]:
 
 
 def _has_old_agent(node: core.Node) -> bool:
-    """Whether a real node has an agent of 0.3.0, which predates the pod network and its label."""
+    """Whether a node is not simulated and has an agent of release 0.3.0, which predates the pod network.
+
+    Such an agent does not set NETWORK_LABEL, which says what kind of network the node can give to pods.
+    """
     labels = node.metadata.labels
     return NETWORK_LABEL not in labels and labels.get(RUNTIME_LABEL, "simulated") != "simulated"
 
 
 class PodCidrAllocator:
-    """Assigns ranges to the nodes that use the pod network, and widens a default pod range that is full."""
+    """Assigns ranges to the nodes that use the pod network, and widens a full pod range of the cluster."""
 
     def __init__(self, objects: ObjectStore, informers: Informers) -> None:
         self._objects = objects
@@ -78,6 +82,7 @@ class PodCidrAllocator:
         self._changed = asyncio.Event()
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
+        # `latest` returns the new Node, or the old one after a deletion.
         name = latest(old, new).metadata.name
         was_old = name in self._old_agents
         self._old_agents.discard(name)
@@ -100,7 +105,8 @@ class PodCidrAllocator:
 
         Raises: ApiError.
         """
-        # Only with these two values of the label do pods have addresses of their own.
+        # Only with these two values of the label do pods have addresses of their own. With VXLAN, other
+        # nodes reach them only through a tunnel.
         if register.labels.get(NETWORK_LABEL) not in (PODS, VXLAN):
             return ""
         await self._nodes.wait_revision(self._objects.store.revision)
@@ -126,6 +132,7 @@ class PodCidrAllocator:
                 if all(self._taken.count(block) == 1 for block in held):
                     node.spec.podCIDR = str(held[0])
                     node.spec.podCIDRs[:] = map(str, held)
+                    # A reservation sets its key, and fails the write unless the key still has this revision.
                     reservations = [
                         Reservation(key, b"", revision=kv.mod_revision if kv else 0)
                         for key, kv in zip(keys, found, strict=True)
@@ -134,6 +141,7 @@ class PodCidrAllocator:
             return NO_RESERVATIONS
 
         try:
+            # `allocate` reads the Node, calls `plan`, and commits the Node together with the returned keys.
             node = await self._objects.allocate(NODE, "", register.name, plan)
             await self._nodes.wait_revision(int(node.metadata.resourceVersion))
         finally:
@@ -192,7 +200,8 @@ class PodCidrAllocator:
                 held.append(block)
             else:
                 return ""
-            # The loop has stopped at a cluster range that is full.
+            # The loop has stopped at a cluster range that is full. It may double in size for as long as it
+            # stays within one of the ranges in `pod_limits`.
             wider = doubled_range(cluster_range, ranges.pod_limits)
             obstacle = ""
             if wider is not None:
@@ -220,7 +229,7 @@ class PodCidrAllocator:
             why = self._not_widened.get(cluster_range) or await self._node_within(wider, cluster_range)
             if not why:
                 try:
-                    # This write bypasses admission webhooks and policies.
+                    # This write bypasses admission webhooks and admission policies.
                     with writing_as(EXEMPT):
                         await self._objects.mutate(SERVICE_CIDR, "", KUBERNETES, replace)
                 except Forbidden as error:

@@ -38,7 +38,7 @@ def _still_counts_pods(job: batch.Job | None, uid: str) -> bool:
 
 
 class StrayPodsReconciler:
-    """Removes the tracking finalizer from pods whose Job is gone, has finished, or has released them."""
+    """Removes the tracking finalizer from pods whose Job is gone, has finished, or no longer owns them."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
@@ -46,6 +46,7 @@ class StrayPodsReconciler:
         self._jobs = context.informers.of(JOB)
         self._pods = context.informers.of(POD)
         self.informers = (self._jobs, self._pods)
+        # The handler is called only for changes of a pod's metadata.
         self._pods.subscribe(self._pod_changed, parts=METADATA)
         self._jobs.subscribe(self._job_changed)
 
@@ -67,6 +68,7 @@ class StrayPodsReconciler:
 
     def _job_changed(self, old: batch.Job | None, new: batch.Job | None) -> None:
         if old is not None and not _still_counts_pods(new, old.metadata.uid):
+            # This index finds pods by the uid in their controlling owner reference.
             for pod in self._pods.by_index(BY_CONTROLLER, old.metadata.uid):
                 self._pod_changed(None, pod)
 
@@ -85,6 +87,7 @@ class StrayPodsReconciler:
             )
 
         if self._is_stray(pod):
+            # `mutate` applies `change` to the stored pod. It is no error if that is deleted or replaced.
             await unless_gone(self._objects.mutate(POD, *key, change, uid=pod.metadata.uid))
         return DONE
 
@@ -122,7 +125,7 @@ class ExpiredJobsReconciler:
             self.queue.add(key_of(new))
 
     async def reconcile(self, key: Key) -> ReconcileResult:
-        """Deletes a Job if its time to live has expired, and otherwise requeues it for that time."""
+        """Deletes a Job if its time to live has expired, and otherwise requeues it for that time, if any."""
         job = self._jobs.get(*key)
         now_ns = self._clock.wall_ns()
         expiry = _expiry_time(job)

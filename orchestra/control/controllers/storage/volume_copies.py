@@ -5,8 +5,11 @@ The annotation `COPIES` of the PersistentVolume holds its *record*: the snapshot
 in progress, such as a move. `plans.copies.planner` returns the next step, and this module carries it out: it
 writes the record, deletes pods, or has agents run copy commands.
 
-For a replicated volume, it also maintains two *status annotations*: how current the replica is, and why the
-volume cannot fail over.
+A *job* here is not a Kubernetes Job, but the work that such commands belong to: a task, or the periodic
+replication, whose name is `replicas.JOB`. `VolumeObserved` is the planner's input for one volume.
+
+For a replicated volume, the controller also maintains two *status annotations*: how current the replica is,
+and why the volume cannot fail over.
 """
 
 from collections.abc import Awaitable, Callable
@@ -63,7 +66,11 @@ RunCommands = Callable[[Commands], Awaitable[CopyResult]]
 
 
 def _step_precondition(volume: storage.PersistentVolume | None) -> object:
-    """Returns the parts of a volume that a planned step depends on. If they change, the step is void."""
+    """Returns the parts of a volume that a planned step depends on. If they change, the step is void.
+
+    It is None for a volume that is gone, or whose data is to be erased because a user has deleted the volume
+    or its claim. The annotation HOLD keeps new pods from using a volume, for example during a move.
+    """
     if volume is None or volumes.is_marked_for_erasure(volume):
         return None
     annotations = volume.metadata.annotations
@@ -87,6 +94,7 @@ class VolumeCopiesReconciler:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._context = context
         self._run_commands = run_commands
+        # Remembers the revision of each write, so that a reconcile can wait until the caches show it.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._recorder = context.recorder("volume-copies")
         self._observer = VolumeObserver(context, why_unplaced)
@@ -117,6 +125,7 @@ class VolumeCopiesReconciler:
     def _volume_changed(
         self, old: storage.PersistentVolume | None, new: storage.PersistentVolume | None
     ) -> None:
+        # `latest` returns the new object, or the old one after a deletion.
         self._notify(latest(old, new).metadata.name)
         if old is not None and COPIES in latest(old, new).metadata.annotations:
             # The plans of the volumes that share pods with this one depend on its record.
@@ -191,6 +200,7 @@ class VolumeCopiesReconciler:
         if isinstance(step, Wait):
             return requeue_at(step.until_ns, observed.now_ns)
         if isinstance(step, DeletePods | RunJob):
+            # A step of either type lists the pods that must be deleted first.
             for pod in step.pods:
                 if await unless_gone(self._writes.delete(key, pod)):
                     message = f"Deleted to move or restore volume {key}"
@@ -244,6 +254,7 @@ class VolumeCopiesReconciler:
             memory.failures[run.job] = JobFailures(
                 error.message[:1000], now_ns, before.tries + 1, agent_errors
             )
+            # An agent's error contains the text NO_ROOM if its node lacks the disk space for the copy.
             if is_replication and NO_ROOM in error.message:
                 # The last node of a copy is its receiver.
                 memory.full_nodes.add(run.nodes[-1])
@@ -265,7 +276,8 @@ class VolumeCopiesReconciler:
             write.apply(live)
 
         if before.task and before.task.stage == INSTALLING:
-            # The task replaces the volume's data, so the replica is outdated, just as when a pod has ended.
+            # In this stage the task replaces the volume's data with a copy. So the replica is outdated, just
+            # as when a pod has ended.
             self._memories.setdefault(name, VolumeMemory()).pod_ended_ns = observed.now_ns
         volume = await self._writes.mutate(name, observed.volume, change)
         memory = self._memories.setdefault(name, VolumeMemory())
