@@ -77,7 +77,11 @@ def pack(
 
 
 def _fix_windows_entry(member: tarfile.TarInfo, path: Path) -> None:
-    """Fixes the entry of a Windows file, whose mode would be world-writable and not executable."""
+    """Fixes the entry of a Windows file, whose mode would be world-writable and not executable.
+
+    A file counts as executable if it begins like a script or a Linux program. A link's target gets forward
+    slashes.
+    """
     member.mode = 0o644 if member.isreg() and not is_executable(path, member.mode) else 0o755
     if member.issym():
         member.linkname = link_target(path)
@@ -199,8 +203,8 @@ class _Unpacker:
         self.refused: list[str] = []
         # The local paths of those entries. Entries below them are skipped too.
         self._refused_paths: set[str] = set()
-        # The first spelling of each unpacked path, by its case-folded form. Paths are kept as text, because
-        # Path objects on Windows ignore case.
+        # Each unpacked path in the upper and lower case in which it first appeared, by its case-folded form.
+        # Paths are kept as text, because Path objects on Windows ignore case.
         self._spellings: dict[str, str] = {}
 
     def _local_path(self, name: str) -> Path:
@@ -212,7 +216,7 @@ class _Unpacker:
                 f'refused: the container\'s tar names "{name}", which is not in "{self._base}"'
             )
         rest = [part for part in parts[len(wanted) :] if part != "."]
-        # On Windows a backslash or a drive in a name would lead elsewhere.
+        # On Windows a backslash or a drive in a name would lead elsewhere, so `file_name_for` escapes them.
         return self._target.joinpath(*map(file_name_for, rest))
 
     def unpack_entry(self, archive: tarfile.TarFile, member: tarfile.TarInfo) -> None:

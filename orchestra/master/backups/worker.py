@@ -25,16 +25,21 @@ from orchestra.store.replication.backups.backup import check_backup
 async def run_job(job: BackupJob) -> BackupOutcome:
     """Stores a backup, reads it back, restores it as a test, and only then deletes old backups.
 
+    The outcome has the stored backup and, if older backups could not be deleted, the reason. Its `left_out`
+    names the data that the master's settings exclude from backups.
     Raises: OrchestraError, in which case no earlier backup has been deleted.
     """
     async with open_destination(job.location, create=True) as destination:
         stored = plan.backups_among(await destination.sizes())
-        # An interrupted attempt may already have stored a backup for this scheduled time.
+        # `job.backup` describes the new backup in `job.file`, and `job.due` is the time it is scheduled for.
+        # An interrupted attempt may already have stored a backup for that time.
         backup = plan.stored_for(job.due, job.backup, stored)
         if backup is None:
             backup = job.backup
             await destination.put(backup.name, job.file)
         await _read_back(destination, backup.name, job.file)
+    # The test restore decrypts Secrets with the master's key file, and returns the objects for which it
+    # fails.
     if undecryptable := await restore_on_trial(job.file, job.key_file, job.file.with_name("restored")):
         return BackupOutcome(
             backup, f"objects do not decrypt ({len(undecryptable)}): {', '.join(undecryptable[:5])}"
@@ -45,6 +50,7 @@ async def run_job(job: BackupJob) -> BackupOutcome:
         return BackupOutcome(backup, f"this one lacks {'; '.join(problems[:5])}")
     try:
         async with open_destination(job.location) as destination:
+            # `job.keep` is the number of backups to keep.
             for old in plan.expired(backup, stored, job.keep):
                 await destination.delete(old.name)
     except OrchestraError as error:
@@ -62,7 +68,8 @@ async def _read_back(destination: BackupDestination, name: str, file: Path) -> N
     """Downloads a stored backup to `file`, and verifies its checksums. Raises: OrchestraError."""
     await destination.get(name, file)
     try:
-        # The "annex" is the archive of images and volumes at the end of the file.
+        # The "annex" is the archive of images and volumes at the end of the file. WrongIdentity means that
+        # the file seems to be of another cluster, Raft member or format version.
         check_backup(file)
     except (AnnexDamaged, Damaged, WrongIdentity) as error:
         # A damaged file would count among the backups that are kept, and a restore would pick it.

@@ -26,8 +26,13 @@ class SavedVolume(NamedTuple):
 
 
 def backup_entry_for(volume: storage.PersistentVolume) -> SavedVolume | None:
-    """Returns a volume's entry for a backup, or None if Orchestra does not store the volume's data."""
-    # The annotation PROVIDED is set once the node has created the volume's folder.
+    """Returns a volume's entry for a backup, or None if the volume is left out.
+
+    It is left out if Orchestra does not store its data, or is about to erase the data because a user has
+    deleted the volume or its claim.
+    """
+    # Orchestra keeps a volume's data in a folder on one node, which `node_of` names. The annotation PROVIDED
+    # is set once that node has created the folder.
     exists_on_node = volumes.node_of(volume) and volumes.PROVIDED in volume.metadata.annotations
     if not exists_on_node or volumes.is_marked_for_erasure(volume):
         return None

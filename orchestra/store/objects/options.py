@@ -40,8 +40,9 @@ class WriteOptions:
     # Objects of any kinds that the client will create before this one, such as its Namespace. In a dry run,
     # admission treats them as if they existed.
     planned: tuple[Any, ...] = ()
-    # Keys of annotations that the API hides from this client (Terraform), unless the client has written them.
-    # An update that lacks such an annotation does not remove it.
+    # Keys of annotations that Orchestra adds and hides from this client, unless the client has written them.
+    # An update that lacks such an annotation does not remove it. Only Terraform has any hidden, because they
+    # would show up as changes in its plans.
     hidden_annotations: tuple[str, ...] = ()
 
     def planned_object(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:

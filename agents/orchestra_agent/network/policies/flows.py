@@ -4,9 +4,12 @@ The nftables rules check only a connection's first packet. So `enforcer.py` uses
 kernel's conntrack entries (*flows*), and to delete those that are now forbidden. Their next packets are then
 checked again.
 
-The *model* is the agent's copy of the nftables table's content, and the *layout* describes the node's pod
-network. A pod's *number* is the offset of its address in the node's pod CIDR. All functions block, and raise
-OSError.
+The *model* is the agent's copy of the content of the nftables table that enforces NetworkPolicies. The
+*layout* describes the node's pod network, and its `families` have the ranges of each IP family. A pod's
+*number* is the offset of its address in the node's pod CIDR.
+
+All functions block, and raise OSError. `in_pod_network` runs a function in the network namespace that
+contains the pod network, which is a separate one if the agent is not root.
 """
 
 import socket
@@ -46,6 +49,7 @@ class FlowChecker:
             for family in layout.families
             for number in layout.pod_numbers
         }
+        # The gateway is the node's own address in its pod CIDR, which pods use as their DNS server.
         self._dns_address = str(layout.families[0].gateway)
         self._allows = lru_cache(4096)(self._decide)
 
@@ -76,6 +80,7 @@ class FlowChecker:
             host_mask = int(family.node_cidr.hostmask)
             if int(ip) & host_mask == host_mask:
                 return False
+        # The address is the node's if it is assigned to this machine.
         return is_assigned(address)
 
 
@@ -105,11 +110,14 @@ def end_forbidden(
     table: str,
     flows: Iterable[ConntrackEntry],
 ) -> None:
-    """Ends the flows that are forbidden. The model must match the table, and not change meanwhile."""
+    """Ends the flows that are forbidden. The model must match the table, and not change meanwhile.
+
+    `sets` is a netlink connection to netfilter, which can change the sets of the table named `table`.
+    """
     forbidden = list(filter(FlowChecker(layout, model).forbids, flows))
     # Without its conntrack entry, a UDP or SCTP reply would open the connection again in the opposite
     # direction. So the reply directions are first added to a set that blocks them for some seconds. These are
-    # its keys, by IP version.
+    # its keys, by IP version: both addresses, and then both ports, each padded to four bytes by `port_key`.
     reply_keys: dict[int, set[bytes]] = {}
     for flow in forbidden:
         if flow.protocol != socket.IPPROTO_TCP and flow.reply_source.port:

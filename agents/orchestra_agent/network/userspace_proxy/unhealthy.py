@@ -1,5 +1,7 @@
 """Passive health checking for the agent's userspace proxy: tracks the endpoints that failed to accept.
 
+The proxy forwards connections to a Service's endpoints where nftables rules cannot.
+
 An endpoint is unhealthy after it has refused a connection or timed out, and the proxy then chooses it last. A
 background task probes it until it accepts, so that no client has to try it. This also works while no master
 is reachable to remove dead endpoints from the EndpointSlices.
@@ -17,7 +19,7 @@ from orchestra_agent.network.services.endpoints import Address
 
 # Errors which mean that a whole machine is unreachable, rather than one program on it.
 UNREACHABLE: Final = (errno.ETIMEDOUT, errno.EHOSTUNREACH, errno.EHOSTDOWN, errno.ENETUNREACH)
-# Further endpoints are not marked as unhealthy.
+# The most endpoints that are marked as unhealthy at a time. Failures of other endpoints are then ignored.
 _ENDPOINTS_MAX: Final = 256
 # The interval between probes backs off from the first value to the second.
 _PROBE_MS_MIN: Final = 400

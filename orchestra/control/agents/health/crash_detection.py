@@ -4,12 +4,14 @@ The *spawner* is the process on a node that starts containers and outlives the a
 spawner calls the master within moments to *vouch* for the pods: it confirms that they still run. It uses
 either the unary call Vouch, or the call Attend, which stays open until the next agent has connected.
 
-So when an agent's stream breaks, the hub (the leader's server for the agents' sessions) reports that here,
-and the node stays Ready for a short time, so that healthy pods keep their traffic. Only if no spawner calls
-and no agent returns is the node reported as lost to `Liveness`, which tracks the connections of all nodes.
+Each agent has a *session* with the master that runs the controllers: one gRPC stream, which begins with a
+*snapshot* of the objects that the node needs. When that stream breaks, the server of the sessions reports it
+here, and the node stays Ready for a short time, so that healthy pods keep their traffic. Only if no spawner
+calls and no agent returns is the node reported as lost to `Liveness`, which tracks all nodes' connections.
 
-An *instance* is the id of one agent process. The *slack* (`Liveness.slack_ns`) is how much longer than in a
-small cluster it takes to notice a dead connection. Times in nanoseconds are monotonic.
+An *instance* is the id of one agent process. In a large cluster heartbeats are sent less often, so an agent
+notices a dead connection later. The *slack* (`Liveness.slack_ns`) is that additional delay. Times in
+nanoseconds are monotonic.
 """
 
 import asyncio
@@ -107,6 +109,7 @@ class CrashDetector:
         call = self._calls.get(node)
         if call is not None and call.instance == instance:
             # The spawner's call can arrive first: a lost packet delays the end of a stream.
+            # With a number of seconds, the node counts as restarting for that long, and not as lost.
             self._liveness.disconnected(node, call.seconds, now_ns, instance)
             return
         seconds = self._vouch_seconds + (TLS_SECONDS if has_tls else 0)
@@ -221,6 +224,7 @@ class CrashDetector:
         if (until := min(self._returned_at + LULL_SECONDS, wait.expected_until)) > loop.time():
             self._waits[node] = replace(wait, timer=loop.call_at(until, self._wait_expired, node))
         elif wait.is_for_attend_call:
+            # The spawner has not called, so no new agent is expected any more.
             self._liveness.restart_given_up(node, wait.instance, wait.since_ns)
         else:
             # None means that no restart of the agent is expected.
