@@ -2,7 +2,8 @@
 
 It works on built-in workloads, and on custom objects whose definition has that subresource. `ChangePrinter`
 prints the result for each object, and knows the --dry-run mode: `is_client_dry_run` or `is_server_dry_run`.
-`target_of` returns an object's kind, namespace and name.
+`target_of` returns an object's kind, namespace and name. A `Session` is one run of a command: its arguments,
+its flags (`options`) and its API client.
 """
 
 import asyncio
@@ -30,11 +31,14 @@ async def _scale(session: Session) -> int:
             "the --replicas=COUNT flag is required, and COUNT must be greater than or equal to 0"
         )
     changes = ChangePrinter(session)
+    # Fetch the objects that the command line names, including custom objects. `failures` has the errors for
+    # missing objects and for manifests that cannot be parsed.
     found = await find(session, custom=True)
     if not found.objects and not found.failures:
         raise OrchestraError("no objects passed to scale")
     for obj in found.objects:
         await _scale_object(session, changes, obj)
+    # With -o, the objects are printed only now, together.
     changes.finish()
     found.raise_failures()
     return 0
@@ -101,6 +105,7 @@ async def _wait_for_replicas(session: Session, obj: ApiObject) -> None:
     try:
         async with asyncio.timeout(session.options.timeout):
             async for found in object_changes(session.client, *target_of(obj)):
+                # None means that the object has been deleted.
                 if found is None or await has_wanted_replicas(found):
                     break
     except TimeoutError:

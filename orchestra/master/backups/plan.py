@@ -1,7 +1,8 @@
 """Pure functions that decide when a scheduled backup is due, and which old backups are deleted.
 
 `scheduled.py` and `worker.py` call them. A series is the set of backups of one cluster; several clusters may
-share a folder. Times are whole seconds since the epoch.
+share a folder. A backup is "good" once it has been read back and restored as a test. Times are whole seconds
+since the epoch.
 """
 
 import re
@@ -58,6 +59,7 @@ def due_time(schedule: Schedule, last: int, now: int) -> int | None:
     if last > now + SKEW_SECONDS:
         # A clock that was years ahead must not stop backups for years.
         return now - SKEW_SECONDS
+    # This is the last scheduled time after `last` and up to `now`, or None.
     return schedule.latest(last, now)
 
 
@@ -68,7 +70,7 @@ def stored_for(due: int, new: Backup, stored: Iterable[Backup]) -> Backup | None
 
 
 def expired(good: Backup, stored: Iterable[Backup], keep: int) -> list[Backup]:
-    """Returns the backups to delete once the backup `good` has passed its trial restore.
+    """Returns the backups to delete once the backup `good` has passed its test restore.
 
     Only older backups of the same series expire. `keep` backups remain, including `good`; 0 keeps all.
     """

@@ -7,6 +7,10 @@ The three inputs are `original` (the last applied configuration), `modified` (th
 `plain_copy` copies a value without its nulls and patch directives, and `clone` copies it exactly.
 `json_equal` compares JSON values, and `identity` returns a hashable key for one.
 
+PATCH, RETAIN_KEYS, SET_ORDER and DELETE_FROM are the directives `$patch`, `$retainKeys`, `$setElementOrder/`
+and `$deleteFromPrimitiveList/`. A `Schema` describes the fields of a message. Each `Field` has its patch
+strategy: `replace` (as a whole), `retain_keys`, `merge_key`, or `merge_set` (for a list of scalars).
+
 Source: Kubernetes, apimachinery/pkg/util/strategicpatch/patch.go (CreateThreeWayMergePatch), with two
 differences: the patch has no changes without effect, and a list in which two items have the same merge key
 (two ports of one number) is replaced as a whole instead of being merged wrongly.

@@ -2,11 +2,12 @@
 
 On a node without a pod network, the agent's proxy serves Services at addresses in this block. Several agents
 may run on one machine, so each reserves its block by binding an abstract Unix socket, which the kernel
-releases when the process ends.
+releases when the process ends. LOOPBACK_BLOCKS is the range of the possible numbers.
 
 While the proxy listens on a port at any address, no program can bind that port at 0.0.0.0. So before a pod
-with a fixed port starts, its agent connects to the Unix sockets of all agents on the machine, including its
-own, and sends "PORT PROTOCOL HOST". Each agent stops listening on that port, and then closes the connection.
+that needs one particular port of the node starts, its agent connects to the Unix sockets of all agents on the
+machine, including its own, and sends "PORT PROTOCOL HOST", which are the fields of a `ProxyPort`. Each agent
+stops listening on that port, and then closes the connection.
 """
 
 import asyncio

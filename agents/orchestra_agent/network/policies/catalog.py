@@ -1,9 +1,9 @@
 """The node's copy of its NetworkPolicies, and the matching of pods against them. It does no I/O.
 
-The leading master resolves each peer selector of a rule into a *group*: an id and the addresses of the
-selected pods. It sends a node the policies that select its pods, and their groups. Each update is an
-`agent.Order` with a `wire.Piece`: a policy, a whole group, or some members of a group (see
-policies_v1.proto). `enforcer.py` applies them here.
+The master that runs the controllers resolves each peer selector of a rule into a *group*: an id and the
+addresses of the selected pods. It sends a node the policies that select its pods, and their groups. Each
+update is an `agent.Order`, whose `object.policy` is a serialized `wire.Piece`: a policy, a whole group, or
+some members of a group (see policies_v1.proto). `enforcer.py` applies them here.
 
 A *target group* is a group whose members have a protocol and a port as well as an address. Egress rules use
 it for named ports, whose numbers differ between the destination pods.
@@ -133,7 +133,10 @@ class PolicyCatalog:
         }
 
     def apply(self, orders: Iterable[agent.Order], *, is_snapshot: bool = False) -> None:
-        """Applies updates of policies and groups. A snapshot also removes all that it does not list."""
+        """Applies updates of policies and groups.
+
+        `is_snapshot` means that they list the complete state, so that everything else is removed.
+        """
         unlisted_policies = set(self._policies) if is_snapshot else set()
         unlisted_groups = set(self._groups) if is_snapshot else set()
         for order in orders:

@@ -35,7 +35,7 @@ log = get_logger("controllers.node")
 
 
 class NodeLifecycleReconciler:
-    """Updates nodes, and queues a node in `evictions` when its pods are due. The keys are node names.
+    """Updates nodes, and queues a node in `evictions` when its pods must go. The keys are node names.
 
     The two reconcilers have separate queues, so that tainting a lost node never waits for the evictions from
     other nodes.
@@ -55,6 +55,7 @@ class NodeLifecycleReconciler:
         self._nodes = context.informers.of(NODE)
         self._pods = context.informers.of(POD)
         self.informers = (self._nodes, self._pods)
+        # Derives from the agents' connections which nodes are lost, and whether there is a disruption.
         self._health = NodeHealth(context, self._nodes, self._recorder)
         # The monotonic time at which each NoExecute taint was first seen, by node name and by (key, value).
         self._taints_seen_ns: dict[str, dict[tuple[str, str], int]] = {}
@@ -127,6 +128,7 @@ class NodeLifecycleReconciler:
             await run_in_batches(
                 [partial(self.evictions.make_unready, self._writes, pod) for pod in plan.unready]
             )
+        # The plan's `condition` (Ready) and `taints` are None if they stay as they are.
         if plan.condition is not None:
             await self._write_condition(key, observed.node, plan.condition)
         if plan.taints is not None:
@@ -147,6 +149,7 @@ class NodeLifecycleReconciler:
                 if name not in self.cut_off:
                     # Planning a lost node adds it to `cut_off`.
                     self._plan(name)
+                    # Let other tasks run if this loop has kept the event loop busy for too long.
                     await yield_if_due()
 
     def _plan(self, key: str) -> tuple[NodeObserved, NodePlan] | None:
@@ -173,9 +176,12 @@ class NodeLifecycleReconciler:
         observed = NodeObserved(
             node=node,
             agent=state,
+            # Decoding cached pods is costly, so they are left out unless the plan depends on them.
             pods=self._pods.by_index(BY_NODE, key) if lifecycle.needs_pods(node, state) else (),
             eviction_grace_ns=self._settings.node_eviction_grace_ms * NS_PER_MS,
             disruption=self._health.disruption,
+            # The lease is how long an agent without a master keeps running the pods that must never run
+            # twice. They are evicted only after that.
             lease_ns=self._context.lease_ns,
             lost_at_ns=at_ns or 0,
             awaited_until_ns=at_ns if state not in (AgentState.CONNECTED, AgentState.LOST) else None,
@@ -187,7 +193,10 @@ class NodeLifecycleReconciler:
         return observed, lifecycle.plan(observed, now_ns, self._clock.wall_ns())
 
     def _shutdown_deadlines(self, name: str) -> ShutdownDeadlines | None:
-        """Returns the deadlines of a node that is shutting down, if another node can take its pods."""
+        """Returns the deadlines of a node that is shutting down, if another node can take its pods.
+
+        They say when its critical pods are evicted too, and when the machine will be down.
+        """
         connection_state = self._liveness.state(name)
         if connection_state is None or connection_state.shutdown is None:
             return None
@@ -217,6 +226,7 @@ class NodeLifecycleReconciler:
             live.status.conditions.append(condition)
             return True
 
+        # `unless_gone` returns None if the node has been deleted or replaced.
         if await unless_gone(self._writes.mutate(key, node, change, subresource="status")) is None:
             return
         if before is None or before.status != condition.status:
@@ -227,6 +237,8 @@ class NodeLifecycleReconciler:
             self._recorder.record(node, "Normal", reason, f"Node {key} status is now: {reason}")
 
     async def _write_taints(self, key: str, node: core.Node, taints: tuple[core.Taint, ...]) -> None:
+        # The keys of the taints that this controller sets: not ready, unreachable, unschedulable and
+        # pressure.
         managed = lifecycle.MANAGED_TAINTS
 
         def change(live: core.Node) -> bool:

@@ -1,7 +1,8 @@
 """Creates the Raft state machine (`RaftCore`) of a starting member, from the contents of its data directory.
 
-`Member` calls it once. The contents are the hard state (term, vote and commit index), the "mark" of the
-newest snapshot (its last index and term, and the members there), and the log entries after that snapshot.
+A member is one server of the store's Raft group, and the class `Member` calls this module once. The contents
+are the hard state (term, vote and commit index), the "mark" of the newest snapshot (its last index and term,
+and the members there), and the log entries after that snapshot.
 """
 
 import random
@@ -28,6 +29,7 @@ def restore_core(directory: DataDirectory, settings: MemberSettings, rng: random
     hard_state = directory.hard_state
     mark = directory.mark
     entries = directory.entries
+    # A configuration lists the members. During a change, its `all_voters` has the old and the new voters.
     configurations: list[Configuration] = [mark.configuration]
     configurations += [
         decode_configuration(each.data) for each in entries if each.kind is EntryKind.CONFIGURATION

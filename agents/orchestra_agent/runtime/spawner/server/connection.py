@@ -1,7 +1,8 @@
 """The spawner's side of its Unix socket, on which the agent sends requests to run containers.
 
-Each frame is a length of 4 bytes and a JSON object, and may carry file descriptors. `protocol` defines the
-messages, and `daemon` handles the requests.
+The spawner is the parent process of the node's containers. It outlives the agent, which connects again after
+a restart. Each frame is a length of 4 bytes and a JSON object, and may carry file descriptors. `protocol`
+defines the messages, and `daemon` handles the requests.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from collections.abc import Callable, Iterator, Mapping
 from orchestra_agent.runtime.spawner.linux.descriptors import close_all
 from orchestra_agent.runtime.spawner.server.poller import Poller
 
+# This replaces `typing.TYPE_CHECKING`, to save the import of `typing`.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner import protocol
@@ -51,6 +53,7 @@ class AgentConnection:
         """Whether the agent has to read before more can be sent."""
         return bool(self._unsent)
 
+    # An `Envelope` has the keys that every request has, such as the name of its operation.
     def receive(self) -> Iterator[protocol.Envelope]:
         """Yields every complete request that has arrived. Also sends what could not be sent before."""
         self._flush()
@@ -122,6 +125,7 @@ class AgentLink:
         on_request: Callable[[protocol.Envelope], None],
         on_disconnect: Callable[[], None],
     ) -> None:
+        # `poller` is the spawner's epoll loop, which calls a handler when its descriptor is ready.
         self._listener: socket.socket | None = None
         self._poller = poller
         self._on_request = on_request
@@ -159,7 +163,7 @@ class AgentLink:
         self._send({**reply, **header}, fds)
 
     def send_event(self, event: protocol.ExitEvent | protocol.CommandEvent) -> None:
-        """Sends an event if an agent is connected."""
+        """Reports the end of a container or of an interactive command, if an agent is connected."""
         self._send(event, [])
 
     def _send(self, message: Mapping[str, object], fds: list[int]) -> None:
