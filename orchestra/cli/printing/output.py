@@ -47,6 +47,7 @@ class OutputFormat(NamedTuple):
         """Prints the objects. A Go template may produce bytes that are not UTF-8, such as a Secret's."""
         text = self.text(objects, as_list=as_list)
         if self.name == "go-template":
+            # `ByteWriter` writes raw bytes to the text stream.
             ByteWriter(out).write(text.encode(errors="surrogateescape"))
         else:
             write_text(out, text)
@@ -61,6 +62,7 @@ class OutputFormat(NamedTuple):
         from orchestra.objects.syntax.jsonpath import Template
         from orchestra.objects.syntax.yaml_writer import yaml_text
 
+        # A manifest is an object as JSON data, with its apiVersion and kind.
         manifests = [manifest(obj, managed_fields=self.managed_fields) for obj in objects]
         if self.name == "custom-columns":
             return CustomColumns(self.argument, headers=self.headers).text(manifests)
@@ -108,6 +110,7 @@ def parse_output_format(
         from orchestra.objects.syntax.tree import Unreadable
 
         try:
+            # The file may be in UTF-8, UTF-16 or UTF-32. Any other encoding raises Unreadable.
             with open(argument, "rb") as file:
                 argument = decode_text(file.read(1 << 20))
         except (OSError, Unreadable) as error:

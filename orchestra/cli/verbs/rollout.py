@@ -4,6 +4,9 @@ Beyond kubectl, `rollout status` also prints the progress of image pulls, and ex
 scheduled or are not ready. A revision's "holder" is the ReplicaSet or ControllerRevision that stores its pod
 template. `ChangePrinter` prints the results, and knows the --dry-run mode: `is_client_dry_run` or
 `is_server_dry_run`. `target_of` returns an object's kind, namespace and name.
+
+A `Session` is one run of a command: its arguments, its flags (`options`) and its API client. A
+`RevisionedObject` is a workload of one of the three kinds.
 """
 
 import asyncio
@@ -52,9 +55,13 @@ if TYPE_CHECKING:
 async def _find_workloads(
     session: Session, command_name: str, kinds: Sequence[Kind] = ROLLOUT_KINDS
 ) -> "FoundObjects[RevisionedObject]":
-    """Fetches the named workloads. Raises OrchestraError if one is of none of these kinds."""
+    """Fetches the named workloads. Raises OrchestraError if one is of none of these kinds.
+
+    The result's `raise_failures` reports missing objects and manifests that cannot be parsed.
+    """
     if not session.arguments and not session.options.filename:
         raise UsageError("required resource not specified")
+    # A kind without names selects all its objects.
     found = await find(session, need_names=False)
     for obj in found.objects:
         if kind_of(obj) not in kinds:
@@ -113,6 +120,7 @@ async def _follow_rollout(session: Session, obj: "RevisionedObject", explained: 
     pull_progress = PullReporter(session.warn, session.warn).watch(
         session.client, obj.metadata.namespace, labels
     )
+    # These run together until one of them ends, which cancels the others.
     await first_of(
         _until_complete(session, obj, status),
         pull_progress,
@@ -215,6 +223,7 @@ async def _undo(session: Session) -> int:
     found = await _find_workloads(session, "rollout undo")
     for obj in found.objects:
         await _roll_back(session, changes, obj)
+    # With -o, the objects are printed only now, together.
     changes.finish()
     found.raise_failures()
     return 0
@@ -237,6 +246,8 @@ async def _roll_back(session: Session, changes: ChangePrinter, obj: "RevisionedO
         text = _describe_template(template, "", session.now_ns())
         session.write(f"{object_name(obj)} {text}")
         return
+    # `fill_required=False` keeps unset fields out of the JSON. A Deployment gets back nearly all annotations
+    # of the old revision, and other workloads only its change cause.
     patch = [
         {"op": "test", "path": "/metadata/uid", "value": obj.metadata.uid},
         {"op": "replace", "path": "/spec/template", "value": to_json(template, fill_required=False)},

@@ -40,7 +40,10 @@ def with_ssh_target(host: InventoryHost, reached_as: InventoryHost) -> Inventory
 
 
 def with_installed_settings(host: InventoryHost, installed: Installation) -> InventoryHost:
-    """Completes a host, of which only the SSH target was given, with its installed settings."""
+    """Completes a host, of which only the SSH target was given, with its installed settings.
+
+    `installed` is what was found on the host. A host's `address` is the one at which other hosts reach it.
+    """
     settings = installed.settings
     address = str(settings.get(AGENT, {}).get("address", ""))
     return replace(
@@ -52,7 +55,10 @@ def with_installed_settings(host: InventoryHost, installed: Installation) -> Inv
 
 
 def _user_settings(role: str, settings: Settings) -> Settings:
-    """Returns the settings that came from a user, without those that the fleet sets by itself."""
+    """Returns the settings that came from a user.
+
+    It leaves out MANAGED_FLAGS, which only `orchestra fleet` may set, and the role's default data directory.
+    """
     return {
         flag: value
         for flag, value in settings.items()

@@ -1,5 +1,6 @@
 """Pure helpers that interpret pods, shared by the masters, the scheduler, the agents and the command line.
 
-Each module covers one aspect, such as `resources.py` or `qos.py`. Agents import them, and must start quickly,
-so only `admission/`, which agents do not use, may import `orchestra.objects.kinds`.
+Each module covers one aspect, such as `resources.py` or `qos.py`. Node agents import them, and to start
+quickly they do not load `orchestra.objects.kinds`, the list of all API kinds. So only `admission/`, which
+agents do not use, may import that package.
 """

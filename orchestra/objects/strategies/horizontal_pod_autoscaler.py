@@ -46,8 +46,10 @@ def cpu_target(percent: int) -> v2.MetricSpec:
 class AutoscalerStrategy(Strategy[v2.HorizontalPodAutoscaler]):
     """The strategy for HorizontalPodAutoscalers, which are stored as autoscaling/v2."""
 
+    # The objects have no metadata.generation.
     has_generation = False
     columns = ("NAME", "REFERENCE", "TARGETS", "MINPODS", "MAXPODS", "REPLICAS", "AGE")
+    # The descriptions of the fields, for `orchestra explain` and OpenAPI.
     docs = AUTOSCALER_DOCS
 
     def set_defaults(self, obj: v2.HorizontalPodAutoscaler) -> None:
@@ -95,6 +97,7 @@ class AutoscalerStrategy(Strategy[v2.HorizontalPodAutoscaler]):
         ]
 
     def describe(self, out: "Description", obj: v2.HorizontalPodAutoscaler, related: Sequence[Any]) -> None:
+        """Writes the output of `orchestra describe`. It needs no other objects, so `related` is unused."""
         from orchestra.objects.printers.autoscalers import describe_autoscaler
 
         describe_autoscaler(out, obj)

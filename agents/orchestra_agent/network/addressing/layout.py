@@ -9,7 +9,7 @@ In each IP family, the node's pod CIDR is used as follows:
 - offset 0: `firewall_test_address`;
 - offset 1: the gateway, which is the node itself;
 - from offset 2 on: pods. A pod's offset is called its pod number;
-- the last address: the source address of the node's ingress proxy.
+- the last address: the source address of the node's ingress proxy, which serves Ingresses and Gateways.
 """
 
 import zlib
@@ -40,7 +40,7 @@ PODS_MAX: Final = 1021
 class KernelNames:
     """The names of one node's devices and tables, which differ between nodes that share a kernel."""
 
-    # The node's random number, which is stored in its data directory (see `SpawnerFiles.node_tag`).
+    # The node's random number, which is stored in the agent's data directory.
     tag: int
 
     @cached_property
@@ -117,7 +117,8 @@ class FamilyRanges:
     def firewall_test_address(self) -> Ip:
         """The address to which `routing/firewall.py` sends a test packet from a pod to the node.
 
-        The rules translate it to the gateway with DNAT, so a firewall treats the packet like a DNS query.
+        The node's nftables rules translate it to the gateway with DNAT, so a firewall treats the packet like
+        a DNS query.
         """
         return self.node_cidr[0]
 

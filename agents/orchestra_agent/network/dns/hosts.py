@@ -67,7 +67,7 @@ class HostIndex:
             hosts = self._read_slices(key, with_unready=False)
             if not hosts and self._catalog.offline:
                 # The catalog was loaded from disk and no master has confirmed it, so unready endpoints may be
-                # ready by now. Service traffic is forwarded by the same rule.
+                # ready by now. The forwarding of Service traffic also falls back to unready endpoints then.
                 hosts = self._read_slices(key, with_unready=True)
             self._hosts[key] = hosts
         return self._hosts[key]

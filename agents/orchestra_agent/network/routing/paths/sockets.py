@@ -6,6 +6,11 @@
 - a packet socket for each IP version receives other nodes' probes, before the firewall can drop them;
 - a UDP socket sends the packets that must go through the VXLAN tunnel regardless of the routes.
 
+A node reaches another node's pods either by a direct route or through that tunnel. A probe usually follows
+the routes, from this node's address in its pod CIDR (its *gateway*) to the other's. A NODE_ADDRESS_PING
+instead goes between the nodes' InternalIPs (`layout.address` and `path.address`). A TUNNEL_PING tests the
+tunnel, and USE_TUNNEL asks the other node to route through the tunnel too.
+
 Source: raw(7), packet(7), ip(7), ipv6(7).
 """
 
@@ -95,7 +100,10 @@ class ProbeSockets:
     def send(
         self, path: PeerPath, probe: PathProbe, size: int = 0, *, in_reply_to: ProbeKind | None = None
     ) -> None:
-        """Sends a probe as its kind requires. A reply travels in the same way as the kind `in_reply_to`."""
+        """Sends a probe as its kind requires. A reply travels in the same way as the kind `in_reply_to`.
+
+        `path` leads to one pod CIDR of the other node. Outside the tunnel, the IP packet is padded to `size`.
+        """
         kind = probe.kind if in_reply_to is None else in_reply_to
         # A rootless agent sends from inside a network namespace, where the node has another address.
         node_address = netns.pod_network.tunnel_source or self._layout.address
@@ -107,6 +115,7 @@ class ProbeSockets:
         # A probe that cannot be sent counts as lost, and is diagnosed like any other loss.
         with contextlib.suppress(OSError):
             if kind in _TUNNEL_KINDS:
+                # The other node's VXLAN identifier and MAC address are derived from its first pod CIDR.
                 datagram = probes.encode_in_vxlan(source, destination, path.primary_cidr, probe)
                 self._udp.sendmsg([datagram], [_pktinfo(node_address)], 0, (str(path.address), VXLAN_PORT))
             else:
