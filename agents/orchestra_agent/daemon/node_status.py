@@ -1,8 +1,8 @@
-"""Builds the messages that describe this node to the leading master, which updates the Node object.
+"""Builds the messages that describe this node to the master, which updates the Node object.
 
 `master_handler.py` asks for the Register message that opens a session (the agent's stream to the master), and
 for heartbeats. `reporter.py` asks for a NodeReport when something has changed. `agent_v1.proto` explains the
-fields.
+fields. The module `facts` reads the machine's properties, and builds labels and conditions from them.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -55,6 +55,7 @@ class NodeStatus:
         """Returns the first message of a session. `instance` is a random id of this agent process."""
         settings = self.settings
         now_ns = self._clock.wall_ns()
+        # The name of the way in which the runtime isolates containers. NAMESPACES means Linux namespaces.
         isolation = self._runtime.isolation
         cgroups = self._runtime.cgroups
         message = wire.Register(
@@ -63,13 +64,15 @@ class NodeStatus:
             # These four flags announce optional features of the protocol. `attended`: the containers' parent
             # process notifies the master if the agent dies. `follows_loads`: the agent reports the usage of
             # autoscaled pods without being polled. `takes_tokens`: a pod's token may be sent with the pod.
+            # `serves_node_logs`: the agent answers requests for the node's own logs.
             attended=True,
             follows_loads=True,
             takes_tokens=True,
             serves_node_logs=True,
             features=core.NodeFeatures(supplementalGroupsPolicy=True),
             runtime_handlers=self._runtime_handlers(),
-            # Identifies the data directory, by which the master recognizes a restarted agent.
+            # A random number that is stored in the data directory. The master recognizes a restarted agent
+            # by it.
             home=str(SpawnerFiles(settings.data_dir).node_tag()),
             labels=facts.labels(settings.name, isolation, cgroups.version, settings.labels),
             node_info=facts.system_info(isolation),
@@ -80,9 +83,11 @@ class NodeStatus:
             images=self._images(self._address.value),
             disk_free_bytes=facts.disk_free_bytes(settings.data_dir),
         )
+        # This label says whether pods get addresses of their own, or share the node's network.
         message.labels[NETWORK_LABEL] = self._network.label
         if not self._runtime.unsupported.user_namespaces:
             message.labels[USER_NAMESPACES_LABEL] = "true"
+        # The conditions PodsIsolated and LimitsEnforced (whether cgroups enforce resource limits).
         message.conditions.append(facts.isolation_condition(isolation, now_ns))
         message.conditions.append(
             limit_support.condition(cgroups, limit_support.why_not_enforced(cgroups), now_ns)
@@ -121,7 +126,9 @@ class NodeStatus:
 
     def _conditions(self) -> list[core.NodeCondition]:
         address = self._address
+        # NetworkUnavailable is true while the node's IP address is not assigned to this machine.
         network = facts.network_condition(address.value, address.assigned.is_set(), self._clock.wall_ns())
+        # These say whether the pod network works, and whether NetworkPolicies are enforced.
         pod_network_conditions = self._network.condition(), self._network.policies_condition()
         for each in pod_network_conditions:
             each.lastHeartbeatTime.CopyFrom(network.lastHeartbeatTime)

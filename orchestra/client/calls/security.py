@@ -40,6 +40,7 @@ class SecurityCalls:
         service, _, method = name.partition("/")
 
         def choose(endpoint: Endpoint) -> Any:
+            """Returns the gRPC method on one master's channel, bound to the metadata for that master."""
             return getattr(stub(endpoint.channel, _SERVICES[service], endpoint.metadata), method)
 
         return await self._connection.unary(choose, request, write=write, timeout=timeout)
@@ -135,8 +136,9 @@ class SecurityCalls:
     async def create_join_token(
         self, *, master: bool = False, ttl_seconds: int = 86400, uses: int = 0, description: str = ""
     ) -> pb.CreateJoinTokenResponse:
-        """Creates a join string: the secret with which a new node, or with `master` a new master, joins.
+        """Creates a join token. The response has its join string, with which a new node joins the cluster.
 
+        master: makes it a token for a new master instead.
         ttl_seconds, uses: how long and how often it can be used; 0 for no limit.
         """
         request = pb.CreateJoinTokenRequest(
@@ -180,7 +182,9 @@ class SecurityCalls:
         return await self._status("Status", pb.SecurityStatusRequest())
 
     async def secure(self, *, close: bool = True, force: bool = False) -> pb.SecurityStatus:
-        """Takes the next step from an open cluster to a secure one. Repeat it until the stage is reached.
+        """Takes the next step from an open cluster to a secure one.
+
+        Repeat the call until the returned status shows the stage that `close` selects.
 
         close: whether to go as far as the stage SECURE. With False it stops at MOVING, in which TLS works,
         but callers without credentials are still accepted.
@@ -212,7 +216,10 @@ class SecurityCalls:
         return answer
 
     async def join_master(self, name: str, public_key: bytes, *, timeout: float | None = None) -> trust.Trust:
-        """Fetches the cluster's keys for a new master, for `orchestra master --join`."""
+        """Fetches the cluster's keys for a new master, for `orchestra master --join`.
+
+        The result has the CA certificates, and a copy of the secret keys that is encrypted for each master.
+        """
         answer: trust.Trust = await self._call_method(
             "Access/JoinMaster", identity.JoinRequest(name=name, public_key=public_key), timeout=timeout
         )

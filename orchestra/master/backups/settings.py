@@ -37,6 +37,7 @@ Location = Path | BucketAddress
 class BackupSettings:
     """The schedule, the location and the retention of backups."""
 
+    # A parsed cron schedule.
     schedule: "Schedule"
     location: Location
     # How many backups are kept. 0 keeps all.

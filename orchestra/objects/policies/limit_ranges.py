@@ -1,7 +1,8 @@
 """Applies the defaults of LimitRanges to pods, and checks pods and PersistentVolumeClaims against the limits.
 
-The admission plugin for LimitRanges calls this module, and so do the simulations that explain why a pod would
-be rejected.
+The admission plugin for LimitRanges calls this module, and so does the code that tells a user why a
+workload's pods would be rejected. `Amounts` maps a resource's name to its quantity. A quantity's `nanos` is
+its value in billionths of a unit, so NANO is one unit.
 
 Source: Kubernetes, "Limit Ranges".
 """
@@ -92,6 +93,7 @@ def _subjects(obj: "ObjectWithSpec", type_: str) -> Iterator[tuple[str, Amounts,
             # A claim has no limits, so its request serves as both.
             yield "", parse_amounts(obj.spec.resources.requests), parse_amounts(obj.spec.resources.requests)
     elif type_ == "Pod":
+        # These are the pod's total requests and total limits, converted from integers to quantities.
         yield "", from_integers(pod_amounts(obj.spec)), from_integers(pod_limits(obj.spec))
     elif type_ == "Container":
         for each in (*obj.spec.initContainers, *obj.spec.containers):

@@ -86,7 +86,7 @@ class FieldErrors:
 
     def __init__(self, *, compiles: bool = True) -> None:
         self.violations: list[Violation] = []
-        # Whether the rules also compile CEL expressions.
+        # Whether validation also checks that the object's CEL expressions compile.
         self.compiles = compiles
 
     def _view(self) -> "FieldErrors":
@@ -107,7 +107,8 @@ class FieldErrors:
     def with_kubernetes_path(self, path: str, kubernetes_path: str) -> "FieldErrors":
         """Returns a view for the field at `path`, whose violations Kubernetes reports at `kubernetes_path`.
 
-        The replacement also applies to the fields below `path`. `causes.py` explains why there are two paths.
+        The replacement also applies to the fields below `path`. Our path leads to the offending value, so
+        that the command line can show its line in a manifest. REST clients get Kubernetes' path.
         """
         view = self._view()
         view._kubernetes_paths = ((path, kubernetes_path), *self._kubernetes_paths)
@@ -263,6 +264,7 @@ class FieldErrors:
         except ValueError as problem:
             self.invalid(path, text, str(problem))
             return None
+        # `nanos` is the whole amount, in billionths of a unit.
         if amount.nanos < 0:
             self.invalid(path, text, "must be greater than or equal to 0")
             return None

@@ -1,5 +1,7 @@
 """Load balancing in the agent's userspace proxy: chooses the endpoint for each TCP connection or UDP flow.
 
+The proxy forwards traffic to a Service's endpoints where nftables rules cannot.
+
 `proxy.py` has one balancer for each port that it serves, and a *route* is such a port with its endpoints. The
 balancer picks two endpoints at random, and takes the one with fewer connections. With session affinity, a
 client gets the endpoint that it had before.
@@ -46,11 +48,12 @@ class PortBalancer:
         # The futures from `futures_for_first_answers`. Each completes when its endpoint has no unanswered
         # connection left.
         self._all_answered: dict[Address, asyncio.Future[None]] = {}
-        # The remaining fields are for scaling to zero. The gate holds connections until a pod has started. It
-        # is None unless the port's Service can scale to zero.
+        # The remaining fields are for Services whose workload is scaled to zero replicas while it is idle.
+        # The gate holds connections until a pod has started. It is None unless the port's Service is one of
+        # them.
         self.gate: ConnectionGate | None = None
-        # Whether the Service can scale to zero and was only loaded from the node's disk. It may have been
-        # scaled to zero since, so connections wait longer for an endpoint.
+        # Whether the Service can scale to zero, and the agent knows it only from a copy on the node's disk.
+        # It may have been scaled to zero since, so connections wait longer for an endpoint.
         self.may_be_asleep = False
         # The number of clients' open TCP connections.
         self.open_connections = 0

@@ -1,6 +1,7 @@
 """Writes the NodeReports of a connected agent (conditions, addresses and images) to its Node's status.
 
-The agent's session (its stream to the leading master) creates the writer, and runs it as a task.
+The agent's session (its stream to the master that runs the controllers) creates the writer, and runs it as a
+task.
 """
 
 import asyncio
@@ -34,7 +35,8 @@ class NodeStatusWriter:
 
     async def run(self) -> None:
         """Writes until cancelled; retries what cannot be written."""
-        # This task's writes are made in the node's name, as a kubelet's would be.
+        # The context variable AUTHOR tells admission who writes. This task writes as the user
+        # system:node:NAME, as a kubelet would.
         AUTHOR.set(node_author(self._node))
         backoff = Backoff(initial_ms=50, limit_ms=2000, rng=self._objects.rng)
         while True:
@@ -44,7 +46,7 @@ class NodeStatusWriter:
             try:
                 await self._objects.mutate(NODE, "", self._node, update, subresource="status")
             except NotFound:
-                # The Node was deleted. `AgentHub` closes the session, and the agent registers again.
+                # The Node was deleted. The master then closes the session, and the agent registers again.
                 continue
             except ApiError as error:
                 log.debug("cannot write a node report yet", node=self._node, why=error)

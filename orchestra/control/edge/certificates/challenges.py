@@ -1,9 +1,11 @@
 """Makes the nodes' HTTP proxies answer an ACME server's HTTP-01 challenges (RFC 8555, §8.3).
 
-During an order, `acme_orders.py` temporarily puts rules into the leader's route table (`Edge.table`) that
-answer each challenge with a fixed text. A front is a port on which the proxies listen. Its name is
-"nodes/PORT", or "NAMESPACE/GATEWAY/PORT" for a Gateway's own address. A source is the owner of some rules in
-the table.
+The proxies serve Ingresses and Gateways by a route table. An `Edge` has that `table`, delivers it to the
+nodes, and collects their reports in `proxies`. While it orders a certificate, `acme_orders.py` temporarily
+puts rules into the table that answer each challenge with a fixed text.
+
+A front is a port on which the proxies listen. Its name is "nodes/PORT", or "NAMESPACE/GATEWAY/PORT" for a
+Gateway's own address. A source is the owner of some rules in the table.
 """
 
 import asyncio
@@ -60,6 +62,7 @@ async def _why_not_served(edge: Edge, source: str, fronts: Sequence[str]) -> str
     try:
         async with asyncio.timeout(_APPLY_SECONDS):
             await edge.wait_applied()
+            # A front's status is known once every ready node has reported on it.
             while not all(edge.proxies.front_status(front).is_known for front in fronts):
                 changed.clear()
                 await changed.wait()
@@ -72,6 +75,7 @@ async def _why_not_served(edge: Edge, source: str, fronts: Sequence[str]) -> str
     if any(not conflict.winner for conflict in edge.table.conflicts_of(source)):
         return "the host has too many rules"
     statuses = [edge.proxies.front_status(front) for front in fronts]
+    # A proxy may have refused the rules. Otherwise a status lists in `nodes` those that serve its front.
     if refusal := edge.proxies.refusal_reason(source):
         return refusal
     return "" if any(each.nodes for each in statuses) else statuses[0].why_unserved
@@ -96,11 +100,12 @@ async def serving_challenges(
         # Nothing listens on port 80 yet, so the challenge opens it.
         fronts = [node_front_name(80)]
         own_fronts = [routes.Front(name=node_front_name(80), port=80)]
+    # This source's rules for each host name on each front.
     hosts: dict[HostKey, HostPart] = {}
     for host, token, text in answers:
         path = routes.Match(type=routes.Match.EXACT, value=_PATH + token)
         rule = routes.Rule(source=source, path=path, answer=routes.Answer(status=200, text=text))
-        # Rules of the tier CHALLENGE take precedence over all others.
+        # `rank_rule` gives a rule its precedence. Rules of the tier CHALLENGE come before all others.
         hosts |= {HostKey(front, host): HostPart([rank_rule(rule, Tier.CHALLENGE)]) for front in fronts}
     edge.table.put(SourceRoutes(source, _YOUNGEST, hosts, own_fronts))
     try:

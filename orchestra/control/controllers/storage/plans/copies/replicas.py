@@ -13,6 +13,10 @@ the like. The volume's *group* consists of all volumes that share pods with it. 
 agent has announced that it is stopping. A node is *ruled out* if a selector, a taint or an unreachable volume
 excludes the group's pods from it. PROVIDED is the annotation that is set once the node has created the
 volume.
+
+`observed` is everything that is known about one volume. Its `node` is the node with the volume's data, and
+its `parameters` are those of the StorageClass. A step writes the record (`Write`), has agents run commands
+(`RunJob`), or waits for a change or until a given time (`Wait`).
 """
 
 import zlib
@@ -52,6 +56,7 @@ def _pods_on_node(observed: VolumeObserved) -> list[core.Pod]:
 def _is_stopping(observed: VolumeObserved) -> bool:
     """Whether the volume's pods, or the node that they run on, are being stopped gracefully."""
     users = _pods_on_node(observed)
+    # A node that has not connected since all masters were shut down gracefully was probably shut down too.
     if observed.is_leaving(observed.node) or observed.is_absent_after_planned_stop:
         return bool(users)
     return observed.is_connected(observed.node) and any(map(is_deleting, users))
@@ -76,7 +81,8 @@ def replica_state(observed: VolumeObserved) -> str:
         return OWED
     if lost_ns is not None:
         return stored
-    # A master that has just become the leader does not know when the last copy began, and so makes another.
+    # A master that has just taken over the controllers does not know when the last copy began, and so makes
+    # another.
     if observed.replication_begun_ns is None and (
         stored == OWED or (stored != WHOLE and not _pods_on_node(observed))
     ):
@@ -92,6 +98,8 @@ def plan_copy(observed: VolumeObserved) -> CopyStep:
     is_ready = PROVIDED in annotations and HOLD not in annotations and observed.is_connected(observed.node)
     if not observed.is_replicated or copies.task or not is_ready:
         return Wait()
+    # These are the interval between replications (COPY_SECONDS), and how long a node must be lost before a
+    # failover.
     for name in record.REPLICATED_PARAMETERS:
         if name in observed.parameters and not record.seconds_of(observed.parameters[name]):
             return _report_problem(copies, f'{name} of its class must be a number above 0, such as "60"')
@@ -99,6 +107,7 @@ def plan_copy(observed: VolumeObserved) -> CopyStep:
         return step
     node = copies.replica_node
     failures = observed.failures.get(JOB)
+    # The record's `problem` says why the replica is not being updated.
     if failures and not copies.problem and failures.tries > 1:
         return _report_problem(copies, failures.message)
     if any(chore.node == node for chore in copies.chores):
@@ -110,8 +119,11 @@ def plan_copy(observed: VolumeObserved) -> CopyStep:
         if observed.now_ns < observed.replicated_ns + pause_ns:
             return Wait(observed.replicated_ns + pause_ns)
     if observed.is_replication_limit_reached:
+        # Too many other volumes are being replicated at the moment.
         return Wait(observed.now_ns + NS_PER_SECOND)
+    # A node keeps a volume's live data in DATA_FOLDER, and a complete copy in COPY_FOLDER.
     commands = observed.copy_commands(observed.node, DATA_FOLDER, node, COPY_FOLDER)
+    # The step is a Wait instead while one of the nodes is disconnected, or during a back-off after a failure.
     return observed.run_or_wait(RunJob(JOB, [commands], partial(_record_replica, observed, copies)))
 
 
@@ -138,9 +150,11 @@ def _place_replica(observed: VolumeObserved, copies: Copies) -> CopyStep | None:
         return _switch_node(copies, chosen)
     lost_ns = observed.lost_since_ns(node) if node else None
     if lost_ns is not None:
+        # Normally the replica stays on a lost node for as long as a failover would wait for that node.
         until_ns = observed.dead_at_ns(lost_ns)
         if replica_state(observed) == OWED and not _pods_on_node(observed):
-            # A drain or a shutdown may be waiting for this last copy, so choose another node soon.
+            # A node drain or a shutdown may be waiting for this last copy, so choose another node soon. The
+            # grace is how long an agent may need to connect to another master.
             until_ns = observed.now_ns if observed.is_leaving(node) else lost_ns + RECONNECT_GRACE_NS
         if observed.now_ns < until_ns:
             return Wait(until_ns)
