@@ -1,6 +1,6 @@
 """The REST endpoints about the master itself: /version, health probes, /metrics and ComponentStatuses.
 
-`assembly.py` calls `add_health`. The probes themselves are in `healthz.py`.
+`assembly.py` calls `add_health`. The probes (/healthz, /livez and /readyz) are in `healthz.py`.
 """
 
 import platform
@@ -38,6 +38,7 @@ def add_health(
     `contact_problem` returns why this master has lost contact with the other masters, or "" if it has not.
     """
     statuses = _ComponentStatuses(contact_problem)
+    # A public path is served without credentials.
     routes.add_non_resource("/version", _version, is_public=True)
     for probe in PROBES:
         routes.add_non_resource(f"/{probe}", probes.answer, is_public=True)
@@ -72,6 +73,7 @@ async def _version(call: RestCall) -> HttpResponse:
             "minor": minor,
             "emulationMajor": major,
             "emulationMinor": minor,
+            # Kubernetes' version with Orchestra's after a plus sign, such as v1.34.3+orchestra.0.6.0.
             "gitVersion": REPORTED_VERSION,
             "gitCommit": "",
             "gitTreeState": "",
@@ -106,6 +108,7 @@ class _ComponentStatuses:
             for each in ([name] if name else _COMPONENTS)
         ]
         if response_format.as_kind:
+            # The client has asked for a conversion to the kind Table.
             cells = ["Unhealthy", "", error] if error else ["Healthy", "ok", ""]
             rows = [(each, [each.metadata.name, *cells]) for each in components]
             return simple_table(call, response_format, ("Name", "Status", "Message", "Error"), rows)

@@ -1,7 +1,8 @@
 """Implements `orchestra taint`, which sets and removes the taints of nodes, like `kubectl taint`.
 
 `ChangePrinter` prints the result for each node, and knows the --dry-run mode: `is_client_dry_run` or
-`is_server_dry_run`.
+`is_server_dry_run`. A `Session` is one run of a command: its arguments, its flags (`options`) and its API
+client.
 """
 
 from collections.abc import Sequence
@@ -81,6 +82,7 @@ async def _taint(session: Session) -> int:
     if not edits:
         raise UsageError("at least one taint update is required: taint node NAME KEY=VALUE:EFFECT")
     session.arguments = words[:first_edit]
+    # Fetch the objects that the remaining arguments name. `failures` has the errors for missing ones.
     found = await find(session)
     error_lines = [line for failure in found.failures for line in format_error(failure)]
     for node in found.objects:
@@ -106,8 +108,10 @@ async def _taint(session: Session) -> int:
                 NODE, "", name, patch, "merge", dry_run=changes.is_server_dry_run
             )
         changes.report(updated, "untainted" if all(edit.remove for edit in edits) else "tainted")
+    # With -o, the nodes are printed only now, together.
     changes.finish()
     if error_lines:
+        # This error's lines are printed as they are.
         raise Reported(error_lines)
     return 0
 

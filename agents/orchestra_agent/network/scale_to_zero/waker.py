@@ -1,11 +1,13 @@
-"""The node's side of scaling to zero: asks the leading master to wake Services, and reports their use.
+"""The node's side of scaling to zero: asks the master to wake Services, and reports their use.
 
-A Service *sleeps* while its workload is scaled to zero. Three parts of the agent hold traffic for it
-meanwhile: the packet holder of the nftables rules, the userspace proxy, and the ingress proxy. Each calls
-`wake` while it holds something, and registers a source of idle times. The master sends an IdleQuery before it
-puts a workload to sleep, and gets the minimum over these sources.
+A Service *sleeps* while its workload is scaled to zero for lack of traffic, and waking it scales the workload
+up. Three parts of the agent hold traffic for it meanwhile: the one that holds packets for cluster IPs which
+nftables rules serve, the userspace proxy, and the ingress proxy. Each calls `wake` while it holds something,
+and registers a source of *idle times*: how long each Service has had no traffic. The master sends an
+IdleQuery before it puts a workload to sleep, and gets the minimum over these sources.
 
-Services are named NAMESPACE/NAME here. The outbox queues messages for the master.
+Services are named NAMESPACE/NAME here. The catalog is the node's copy of all Services and their endpoints. A
+session is one stream from the agent to the master, and the outbox queues the messages for it.
 """
 
 import asyncio

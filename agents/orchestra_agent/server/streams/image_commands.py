@@ -48,7 +48,8 @@ async def run_command(
 
 async def _pull(call: StreamCall, request: pb.PullRequest, images: Images) -> pb.PullProgress:
     """Pulls an image while sending its progress, and returns the final message."""
-    # `ensure` marks the image as in use under this key, until the release below.
+    # `ensure` pulls the image with the policy Always and the request's pull secrets. It marks the image as in
+    # use under this key, until the release below.
     holder = f"pull/{os.urandom(8).hex()}"
     newest = pb.PullProgress()
 
@@ -71,6 +72,7 @@ async def _pull(call: StreamCall, request: pb.PullRequest, images: Images) -> pb
 
 
 def _message(image: ListedImage) -> pb.Image:
+    """Converts an image. It "is held" while it is in use, and `used_ns` is the Unix time of its last use."""
     return pb.Image(
         id=image.id,
         names=image.names,

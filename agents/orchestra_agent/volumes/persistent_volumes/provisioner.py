@@ -1,8 +1,8 @@
 """The node's side of dynamic provisioning: creates, resizes and erases local PersistentVolumes.
 
 It reconciles the disk with the volumes that the master has sent (`catalog.py`), and reports each result to
-the master. It erases a volume only if the master has marked it for erasure, never because the master does not
-list it.
+the master. It erases a volume only if the master has marked it for erasure, which happens after a user has
+deleted the volume or its claim, and never because the master does not list it.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ class VolumeFolders(Protocol):
     """
 
     async def provide(self, volume: storage.PersistentVolume) -> bool:
-        """Makes a new volume's folder and sets its size. Returns whether the file system enforces it."""
+        """Makes a new volume's folder and sets its size. Returns whether that size is enforced."""
         ...
 
     async def erase(self, volume: storage.PersistentVolume) -> None:
@@ -58,7 +58,7 @@ class VolumeProvisioner:
         self._folders = folders
         self._report = report
         # For each volume, the version of its object that was last reconciled, compared by identity. Every
-        # update from the master, also the initial list of a new session, brings a new object and so a new
+        # update from the master, also the complete list after a reconnect, brings a new object and so a new
         # reconciliation.
         self._reconciled: dict[str, storage.PersistentVolume] = {}
         # The names of the volumes that have a running task.
@@ -103,7 +103,8 @@ class VolumeProvisioner:
             # Holders are the nodes with the data or a copy of it. Users are pods that may have it open.
             is_due = self._node in volumes.holders(volume) and not self._catalog.users(name)
         else:
-            # A volume is on hold during a move, for example.
+            # `node_of` is the node that stores the data. A volume is on hold, so that no pod may start with
+            # it, during a move, for example.
             is_due = self._node == volumes.node_of(volume) and not volumes.why_held(volume)
         return volume if is_due else None
 
@@ -115,6 +116,7 @@ class VolumeProvisioner:
             except (VolumeFailure, OSError) as error:
                 why = describe_error(error)
                 if self._catalog.failures.get(name) != why:
+                    # This records the error for the pods that wait for the volume.
                     self._catalog.fail(name, why)
                     log.warning("a volume has failed", volume=name, why=why)
                     self._report(wire.VolumeReport(name=name, uid=volume.metadata.uid, failure=why))

@@ -1,4 +1,7 @@
-"""Finds the node with the highest total score for SchedulingCycle, without adding up scores node by node.
+"""Finds the node with the highest total score for a pod, without adding up scores node by node.
+
+Each node has a number, which is its bit in a bitmask (NodeSet), and a `NodeView`, the scheduler's record of
+it. `Candidates` has the pod, the `nodes` that have passed the filters, and a `view` of the whole cluster.
 
 Each score plugin divides the candidate nodes into a few sets of equal score, as bitmasks (NodeSet). Sorted by
 descending score, these sets are the plugin's "ranking". All nodes in an intersection of one set from each
@@ -68,6 +71,7 @@ class BestNodeSearch:
     def _descend(self, depth: int, among: NodeSet, total: int) -> None:
         """Searches `among`, whose nodes all score `total` in the first `depth` rankings."""
         if depth == len(self._rankings):
+            # `find_node` returns a node of the set that has room, or None.
             if (node := self._candidates.find_node(among, self._start)) is not None:
                 self.tied = self.tied | among if total == self._best_total else among
                 self.node = node

@@ -33,6 +33,7 @@ _ADVICE: Final = (
 
 def check_rules(errors: FieldErrors, root: SchemaNode, path: str, budget: ValidationBudget) -> None:
     """Checks all rules of a structural schema."""
+    # Fail at once if compiling all rules would exceed the budget. This charges nothing yet.
     budget.require(steps_to_compile(root))
     check = _RuleChecker(errors, root, budget)
     check.visit(root, path, max_count=1, uncorrelatable_path="")
@@ -73,12 +74,14 @@ class _RuleChecker:
         uncorrelatable_path: the path of the outermost enclosing list that is not of the type map, or "". The
             items of such a list cannot be matched with their old values, so its rules cannot use `oldSelf`.
         """
+        # `has_rules` also covers the descendants, whereas `rules` are only the node's own.
         if node is None or not node.has_rules:
             return
         max_children: int | None = 1
         if node.type == "array":
             max_children = node.constraints.maxItems
         elif node.allows_additional is not None:
+            # The schema has `additionalProperties`, so the value is a map.
             max_children = node.constraints.maxProperties
         child_count = None if max_count is None or max_children is None else max_count * max(max_children, 0)
         self.visit(node.map_values, f"{path}.additionalProperties", child_count, uncorrelatable_path)
@@ -103,6 +106,8 @@ class _RuleChecker:
         if max_count is None:
             # Assume a request that is full of the smallest possible values, each followed by a comma.
             max_count = cel.REQUEST_BYTES_MAX // (of_type.min_json_size + 1)
+        # `field_path` is `path` with the rule's index. `program` and `message` are the rule's compiled `rule`
+        # and `messageExpression`.
         for field_path, compiled in with_paths(path, compiled_rules(node, is_root, self._budget)):
             self._check_field_path(node, compiled.rule.field_path, f"{field_path}.fieldPath")
             self._check_program(compiled.program, compiled.rule.rule, field_path, "rule", max_count)

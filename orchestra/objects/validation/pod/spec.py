@@ -1,10 +1,11 @@
-"""Validates pods and pod templates. The strategies of Pods and of all workloads come here.
+"""Validates pods, and the pod templates of all workload kinds.
 
 `validate_pod_spec` calls the sibling modules for containers, volumes, affinity and so on, and checks the
 remaining fields itself. Source: Kubernetes' ValidatePodSpec.
 
 A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
 `with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+The functions in `names` are syntax checks, which return an error message or None, and so is `ip_problem`.
 """
 
 from collections.abc import Mapping
@@ -38,12 +39,14 @@ _CACHED_BYTES_MAX = 16 * 1024
 
 def validate_pod(errors: FieldErrors, pod: core.Pod) -> None:
     """Checks a pod."""
-    # This encoding replaces the token volume's random name, so the pods of one template have equal bytes.
+    # This encoding replaces the random name of the volume with the ServiceAccount's token, so the pods of one
+    # template have equal bytes.
     data = encode_for_cache(pod.spec)
     if len(data) > _CACHED_BYTES_MAX or not _is_valid_spec(data):
         _validate_spec_of_pod(errors, pod.spec)
     if pod.metadata.annotations:
         validate_pod_annotations(errors.lenient, pod.metadata.annotations, pod.spec, "metadata.annotations")
+    # This checks the names of the PersistentVolumeClaims that the pod's ephemeral volumes will get.
     validate_ephemeral_claims(errors, pod)
 
 
@@ -56,7 +59,10 @@ def _is_valid_spec(data: bytes) -> bool:
 
 
 def _validate_spec_of_pod(errors: FieldErrors, spec: core.PodSpec) -> None:
-    """Checks a pod's spec. Its images must be complete, whereas a template's may be filled in later."""
+    """Checks a pod's spec, with two rules that do not apply to a template.
+
+    A container's image has no surrounding whitespace, and an image volume has a reference.
+    """
     validate_pod_spec(errors, spec, "spec")
     for field in ("initContainers", "containers"):
         for index, container in enumerate(getattr(spec, field)):

@@ -1,8 +1,9 @@
 """Decides the next step of a Job: which pods to create and to delete, and its new status.
 
 The Job controller calls the pure function `plan`. A *tally* is the number of the Job's succeeded and failed
-pods (`job_counts`). A pod keeps its tracking finalizer until the status has counted it. A pod is *active* if
-it has neither finished nor been deleted. Times are seconds since the epoch.
+pods (`job_counts`). A pod keeps the finalizer `batch.kubernetes.io/job-tracking` (its tracking finalizer)
+until the status has counted it. A pod is *active* if it has neither finished nor been deleted. It has *ended*
+if it has finished, or is deleted and kept only by finalizers. Times are seconds since the epoch.
 """
 
 from collections.abc import Sequence
@@ -53,11 +54,13 @@ def plan(job: batch.Job, pods: Sequence[core.Pod], streak: FailureStreak, now: i
     tally = job_counts.tally_of(job, pods)
     active = [pod for pod in pods if is_active(pod)]
     terminating = [pod for pod in pods if is_deleting(pod) and not has_ended(pod)]
+    # `new_endings` are the pods that have ended, and that the status does not list yet.
     step = JobPlan(copy_of(job.status), streak.after(tally.new_endings, now))
     status = step.status
     _suspend_or_start(job, status, now)
     deadline = _deadline(job, status)
     outcome = decide_outcome(job, tally, active, is_past_deadline=deadline is not None and now >= deadline)
+    # This updates the counts in `status`, and returns the pods that need their finalizer no longer.
     step.untrack = job_counts.write_tally(job, tally, status, may_retry=outcome is None)
     if outcome is None:
         if deadline is not None:
@@ -170,7 +173,8 @@ def _surplus(job: batch.Job, tally: JobTally, active: Sequence[core.Pod], wanted
     """
     indexed = jobs.is_indexed(job.spec)
     if len(active) > wanted or (indexed and len({index_of(job, pod) for pod in active}) < len(active)):
-        # The pods that are most worth keeping come first.
+        # The pods that are most worth keeping come first. With `neighbours=0`, the order ignores how many of
+        # the Job's pods share a node.
         active = sorted(active, key=lambda pod: deletion_rank(pod, neighbours=0), reverse=True)
     if not indexed:
         return list(active[wanted:])
@@ -198,10 +202,12 @@ def _fill_indexes(
 
     An index that waits for its retry takes a slot too, so that only a few failed pods are kept at a time.
     """
+    # `missing` yields the indexes below `completions` that are not in the set.
     for index in (tally.completed_indexes | tally.failed_indexes).missing(job.spec.completions):
         if index in occupied_indexes:
             continue
-        # The index's last failed pod. Its `failures` are the index's numbers of counted and ignored failures.
+        # The index's last failed pod. Its `failures` are two numbers: the index's failures that count against
+        # the back-off limit, and those that the podFailurePolicy ignores.
         last = tally.awaiting_retry.get(index)
         retry_time = now if last is None else retry_at(last.pod, sum(last.failures), now)
         if retry_time > now:

@@ -3,6 +3,9 @@
 `dispatching.py` decides which webhooks to call. A "form" (a `Resource`) is the API group and version in which
 a webhook gets the request's objects. `Attributes` describes the request, and its `author` is the user or
 component that makes the write. A master is a control plane server.
+
+A `Hook` is one webhook. Its `configuration` is the name of the Mutating- or ValidatingWebhookConfiguration
+that defines it, and its `kind` is the kind of that object.
 """
 
 import asyncio
@@ -34,7 +37,7 @@ CONCURRENT_CALLS_MAX: Final = 96
 _LARGE_REVIEW_BYTES: Final = 256 << 10
 # A call ends this long before its caller's deadline, so that the caller learns which webhook was slow.
 _MARGIN_SECONDS: Final = 0.25
-# A JSON patch may have 10,000 operations, and each is four values.
+# A JSON patch may have 10,000 operations. Each counts as four JSON values: its object, op, path and value.
 _PATCH_VALUES: Final = 50_000
 
 
@@ -65,7 +68,9 @@ class WebhookCaller:
 
     def __init__(self, remote: ExtensionClient, rng: random.Random) -> None:
         self.records: dict[HookKey, WebhookState] = {}
+        # Makes tasks encode their large requests one at a time, with a pause before each.
         self._pacer = LongStepPacer()
+        # The client that sends HTTP requests to the webhooks' servers.
         self._remote = remote
         self._rng = rng
 
@@ -82,6 +87,7 @@ class WebhookCaller:
         state = self.records.get(hook.key) or self.records.setdefault(hook.key, WebhookState())
         now = _now()
         caller_seconds_left = attributes.author.seconds_left()
+        # `webhook_deadline` is infinite unless the author limits the total time for the webhooks of a write.
         seconds = min(hook.spec.timeoutSeconds, attributes.webhook_deadline - now)
         is_cut_short = caller_seconds_left is not None and caller_seconds_left - _MARGIN_SECONDS < seconds
         if caller_seconds_left is not None and is_cut_short:
@@ -106,12 +112,15 @@ class WebhookCaller:
             # by setting a short deadline.
             may_pass = hook.fails_open and not (is_cut_short and why is FailureCause.TIMEOUT)
             # A node's write that the webhook's own pod needs must pass, or the webhook could never recover.
+            # `snapshot` has the configurations that review this request, and caches an index of their
+            # webhooks.
             is_needed = attributes.snapshot.memoized(WebhookIndex).is_needed_by_webhook_pod(attributes)
             # For an author with a time budget for webhooks, failures are ignored whatever the failurePolicy.
             if not (may_pass or is_needed) and attributes.author.webhook_budget_seconds is None:
                 raise _call_failed_error(hook, failure) from None
             outcome = "ignored"
             prefix = "mutation" if hook.is_mutating else "validating"
+            # `annotate` adds an annotation to the request's audit event.
             attributes.annotate(f"failed-open.{audit_key(prefix, hook, round_)}", hook.name)
             return []
         finally:
@@ -168,13 +177,16 @@ class WebhookCaller:
 
 def values_max(form: Resource) -> int:
     """Returns how many fields and list items an object may have after a patch."""
+    # `form.stored` is the kind as which the form's objects are stored, and its strategy has that kind's
+    # rules.
     return strategy_of(form.stored).values_max
 
 
 def audit_key(prefix: str, hook: Hook, round_: int) -> str:
     """Returns Kubernetes' audit annotation key for one call.
 
-    `prefix` is for example "mutation" or "patch".
+    `prefix` is for example "mutation" or "patch". `hook.index` is the position among all webhooks of the same
+    kind of configuration.
     """
     return f"{prefix}.webhook.admission.k8s.io/round_{round_}_index_{hook.index}"
 
