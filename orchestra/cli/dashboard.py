@@ -28,7 +28,11 @@ _IDLE_TIMEOUT_SECONDS: Final = 60.0
 
 
 def sign_in_link(page: str, code: str, namespace: str = "") -> str:
-    """Returns the URL that signs a browser in. The code is in the fragment, which no request carries."""
+    """Returns the URL that signs a browser in to the dashboard at the URL `page`.
+
+    `code` is a secret that a master has issued for signing in as the user who runs the command. It is in the
+    URL's fragment, which no request carries.
+    """
     return f"{page}#{urlencode({'code': code, **({'namespace': namespace} if namespace else {})})}"
 
 
@@ -42,6 +46,9 @@ def _response(status: str, text: str = "", location: str = "") -> bytes:
 class BrowserRelay(MasterRelay):
     """Relays a browser's connections to a ready master.
 
+    The base class accepts the connections, calls `_serve` for each, and probes the masters to choose a ready
+    one. A connection to a master may take as long as such a probe (PROBE_TIMEOUT_SECONDS).
+
     `authorities` has the PEM certificates of the cluster's certificate authorities. If it is empty, the relay
     speaks plain HTTP to the masters too. OPEN_PATH redirects to the sign-in `link`, but only once.
     """
@@ -54,6 +61,7 @@ class BrowserRelay(MasterRelay):
             from orchestra.aio.rpc.contract import Tls
             from orchestra.aio.rpc.http2.certificates import new_client_context
 
+            # Every master's certificate has the DNS name CLUSTER_TLS_NAME, whatever the master's address is.
             self._tls = new_client_context(Tls(authorities, server_name=CLUSTER_TLS_NAME))
             self._tls.set_alpn_protocols(["http/1.1"])
 
@@ -81,6 +89,7 @@ class BrowserRelay(MasterRelay):
         """Copies bytes between the browser and a master. `first` was already received from the browser."""
         loop = asyncio.get_running_loop()
         try:
+            # This returns the address of a ready master, or "".
             if not (master := await self._assign_master()):
                 raise ConnectionError("no master answers")
             async with asyncio.timeout(PROBE_TIMEOUT_SECONDS):
@@ -104,4 +113,5 @@ class BrowserRelay(MasterRelay):
                 await loop.sock_sendall(client, data)
 
         with contextlib.closing(writer):
+            # When either direction ends, the other one is cancelled.
             await first_of(to_master(), to_browser())

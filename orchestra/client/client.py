@@ -3,6 +3,10 @@
 This module has the methods that get, list, watch, patch, delete and scale objects, and that read logs. The
 base classes in `calls/` add the others. A master is an API server of the cluster; `connection.py` chooses one
 and retries failed calls.
+
+The API has one set of RPCs for all kinds. `kind_fields` returns the request field that names the kind, and
+`from_envelope` takes the object out of `api.Object`, the message that can hold an object of any kind. The
+lambda that a method passes to `_call` picks the RPC from an `endpoint`, which has one master's gRPC stubs.
 """
 
 import json
@@ -248,6 +252,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         answer = await self._call(
             lambda endpoint: endpoint.objects.Patch, request, write=True, timeout=timeout
         )
+        # A patched CRD is added to `_definitions`, so that later calls wait until its kind is served.
         return self._remember_if_definition(from_envelope(answer, kind), dry_run)
 
     async def delete(
@@ -366,8 +371,8 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         )
         return LogStream(self._connection, api.LogRequest(namespace=namespace, pod=pod, options=options))
 
-    # The next three methods import their messages at first use, so that commands that do not call them start
-    # faster.
+    # The next three methods call the Insight service, which diagnoses the cluster's health. They import its
+    # messages at first use, so that commands that do not call them start faster.
 
     async def explain(
         self, ref: "insight_pb.Ref", *, timeout: float | None = None
@@ -395,9 +400,11 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
     async def summary(
         self, namespace: str = "", *, problems: int = 0, timeout: float | None = None
     ) -> "insight_pb.Summary":
-        """Returns the counts and the problems that the dashboard shows; namespace "" means all namespaces.
+        """Returns the dashboard's overview: the numbers of nodes, applications and pods by their health.
 
-        problems: how many to return, up to 200. Raises: NotSupported if the masters are older than 0.5.0.
+        namespace: "" means all namespaces.
+        problems: how many descriptions of what is wrong to include, the worst first; up to 200.
+        Raises: NotSupported if the masters are older than 0.5.0.
         """
         from orchestra.client.calls import insight
 

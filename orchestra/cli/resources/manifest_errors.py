@@ -25,7 +25,7 @@ from orchestra.base.errors import (
 from orchestra.cli.resources.custom import DefinedKind
 from orchestra.cli.resources.files import LoadedManifests
 from orchestra.cli.session import Session
-from orchestra.objects.codec.problems import UNKNOWN, MapKey, shown
+from orchestra.objects.codec.problems import UNKNOWN, MapKey, describe_value
 from orchestra.objects.codec.suggestions import nearest
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.kinds.served import ParsedObject
@@ -206,8 +206,9 @@ def _reworded(violation: Violation, node: TreeNode | None) -> str:
         return message
     type_error = re.search(r": must be of type ([a-z,]+): ", message)
     if type_error and type_error[1] in _TYPES:
-        # `shown` describes a value, as in `5 (a number)`. `with_quoting_hint` appends the quoted value.
-        explanation = f"expected {_TYPES[type_error[1]]}, got {shown(node.value)}"
+        # `describe_value` describes a value, as in `5 (a number)`. `with_quoting_hint` appends the quoted
+        # value.
+        explanation = f"expected {_TYPES[type_error[1]]}, got {describe_value(node.value)}"
         if type_error[1] == "string" and isinstance(node.value, int | float):
             return with_quoting_hint(f"{explanation}: put it in quotes", node)
         return explanation

@@ -1,7 +1,7 @@
 """Watches an object, or all objects of a kind, until a condition holds.
 
-These are the basic loops of commands that wait, such as `orchestra wait`, `delete` and `up`, and of the
-benchmarks.
+These are the basic loops of the benchmarks, and of commands that wait, such as `orchestra wait`,
+`orchestra delete` and `orchestra up` (which runs a cluster and an application on this machine).
 """
 
 import asyncio

@@ -2,9 +2,9 @@
 
 The REST API and the manifest loader use it. It does not stop at the first problem, but collects all of them,
 each with its path and often with a hint for the user. A `Schema` (see `schema.py`) describes the JSON fields
-of a message type, and a `Shape` is the JSON form of one value. `shown` describes a value for an error
-message, as in `5 (a number)`. A path consists of field names, list indexes and `MapKey`s, which are printed
-in brackets, as in `labels[app]`. TYPE_INVALID and UNKNOWN are the reason codes of problems.
+of a message type, and a `Shape` is the JSON form of one value. `describe_value` describes a value for an
+error message, as in `5 (a number)`. A path consists of field names, list indexes and `MapKey`s, which are
+printed in brackets, as in `labels[app]`. TYPE_INVALID and UNKNOWN are the reason codes of problems.
 
 A `Field` has a `schema` only if its value, or each of its items, is a nested object. It is `sensitive` if its
 values are secret. It has an `inline_path` if protobuf keeps it in a sub-message that JSON flattens into the
@@ -30,7 +30,7 @@ from orchestra.objects.codec.problems import (
     FieldProblem,
     MapKey,
     Path,
-    shown,
+    describe_value,
     without_value,
 )  # fmt: skip
 from orchestra.objects.codec.schema import Field, Schema, Shape, schema_of
@@ -116,7 +116,7 @@ class _Decoder:
             self.problems.append(FieldProblem(_full_path(path), message, reason))
 
     def report_wrong_type(self, path: _PathLink, expected: str, value: Any) -> None:
-        self.add(path, f"expected {expected}, got {shown(value)}")
+        self.add(path, f"expected {expected}, got {describe_value(value)}")
 
     def fill(self, schema: Schema, message: Any, data: dict[Any, Any], path: _PathLink) -> None:
         fields = schema.by_name
@@ -172,7 +172,9 @@ class _Decoder:
 
     def report_unknown_field(self, schema: Schema, key: Any, path: _PathLink) -> None:
         if not isinstance(key, str):
-            self.add((path, MapKey(key)), f"expected a field's name, got {shown(key)}: put it in quotes")
+            self.add(
+                (path, MapKey(key)), f"expected a field's name, got {describe_value(key)}: put it in quotes"
+            )
         elif self.strict:
             suggests = len(self.problems) < SUGGESTIONS_MAX
             self.add((path, key), unknown_field(schema, key) if suggests else "unknown field", UNKNOWN)
@@ -183,7 +185,7 @@ class _Decoder:
         if field.is_list:
             if not isinstance(value, list):
                 hint = ': begin each item with "- "' if isinstance(value, dict) else ""
-                self.add(path, f"expected a list, got {shown(value)}{hint}")
+                self.add(path, f"expected a list, got {describe_value(value)}{hint}")
             elif value:
                 self.fill_list(field, getattr(holder, name), value, path)
         elif field.is_map:
@@ -220,7 +222,10 @@ class _Decoder:
     def fill_map(self, field: Field, values: Any, items: dict[Any, Any], path: _PathLink) -> None:
         for key, item in items.items():
             if not isinstance(key, str):
-                self.add((path, MapKey(key)), f"expected a string as key, got {shown(key)}: put it in quotes")
+                self.add(
+                    (path, MapKey(key)),
+                    f"expected a string as key, got {describe_value(key)}: put it in quotes",
+                )
                 continue
             item_path = (path, MapKey(key))
             if item is None:
@@ -243,7 +248,7 @@ class _Decoder:
                 self.fill(field.schema, message, value, path)
             else:
                 hint = ': leave out the "- "' if isinstance(value, list) else ""
-                self.add(path, f"expected an object, got {shown(value)}{hint}")
+                self.add(path, f"expected an object, got {describe_value(value)}{hint}")
             return
         if field.shape is Shape.JSON_SCHEMA:
             # The value is an OpenAPI schema in a CustomResourceDefinition, which has its own decoder.
@@ -274,7 +279,7 @@ def _read_string(value: Any, _field: Field) -> str:
         hint = ': write ""'
     else:
         hint = ": put it in quotes"
-    raise _InvalidValue(f"expected a string, got {shown(value)}{hint}")
+    raise _InvalidValue(f"expected a string, got {describe_value(value)}{hint}")
 
 
 def _to_int(value: Any) -> Any:
@@ -286,9 +291,9 @@ def _integer_reader(minimum: int, maximum: int) -> Callable[[Any, Field], int]:
     def read(value: Any, _field: Field) -> int:
         value = _to_int(value)
         if type(value) is not int:
-            raise _InvalidValue(f"expected a whole number, got {shown(value)}{_quotes_hint(value)}")
+            raise _InvalidValue(f"expected a whole number, got {describe_value(value)}{_quotes_hint(value)}")
         if not minimum <= value <= maximum:
-            raise _InvalidValue(f"expected a number from {minimum} to {maximum}, got {shown(value)}")
+            raise _InvalidValue(f"expected a number from {minimum} to {maximum}, got {describe_value(value)}")
         return value
 
     return read
@@ -316,7 +321,7 @@ def _read_bool(value: Any, _field: Field) -> bool:
             hint = ": write true"
         elif word in ("no", "off", "n"):
             hint = ": write false"
-    raise _InvalidValue(f"expected true or false, got {shown(value)}{hint}")
+    raise _InvalidValue(f"expected true or false, got {describe_value(value)}{hint}")
 
 
 def _read_bytes(value: Any, field: Field) -> bytes:
@@ -327,14 +332,14 @@ def _read_bytes(value: Any, field: Field) -> bytes:
         return b64decode(value, validate=True)
     except (TypeError, ValueError):
         hint = ": plain text goes under stringData" if field.sensitive else ""
-        raise _InvalidValue(f"expected a string in base64, got {shown(value)}{hint}") from None
+        raise _InvalidValue(f"expected a string in base64, got {describe_value(value)}{hint}") from None
 
 
 def _read_enum(value: Any, field: Field) -> int:
     if field.enum is not None and isinstance(value, str) and value in field.enum.values_by_name:
         return int(field.enum.values_by_name[value].number)
     names = ", ".join(field.enum.values_by_name) if field.enum is not None else ""
-    raise _InvalidValue(f"expected one of {names}, got {shown(value)}")
+    raise _InvalidValue(f"expected one of {names}, got {describe_value(value)}")
 
 
 # For protobuf's scalar types: functions that check a JSON value and return the field's value.
@@ -351,7 +356,7 @@ _SCALAR_READERS: dict[Shape, Callable[[Any, Field], Any]] = {
 def _parsed_time(value: Any) -> tuple[int, int]:
     if not isinstance(value, str):
         raise _InvalidValue(
-            f"expected a time such as 2026-01-31T12:00:00Z, got {shown(value)}"
+            f"expected a time such as 2026-01-31T12:00:00Z, got {describe_value(value)}"
             + ("" if value is None or isinstance(value, list | dict) else ": put it in quotes")
         )
     try:
@@ -374,7 +379,7 @@ def _write_micro_time(message: Any, value: Any) -> None:
 
 def _write_quantity(message: Any, value: Any) -> None:
     if isinstance(value, bool) or not isinstance(value, str | int | float):
-        raise _InvalidValue(f"expected a quantity such as 500m or 128Mi, got {shown(value)}")
+        raise _InvalidValue(f"expected a quantity such as 500m or 128Mi, got {describe_value(value)}")
     try:
         # The quantity is stored in Kubernetes' canonical form, such as 500m for 0.5.
         message.string = canonical(value if isinstance(value, str) else repr(value))
@@ -388,9 +393,9 @@ def _write_int_or_string(message: Any, value: Any) -> None:
         message.type = intstr.STRING
         message.strVal = value
     elif type(value) is not int:
-        raise _InvalidValue(f"expected a whole number or a string, got {shown(value)}")
+        raise _InvalidValue(f"expected a whole number or a string, got {describe_value(value)}")
     elif not -(2**31) <= value < 2**31:
-        raise _InvalidValue(f"expected a number from {-(2**31)} to {2**31 - 1}, got {shown(value)}")
+        raise _InvalidValue(f"expected a number from {-(2**31)} to {2**31 - 1}, got {describe_value(value)}")
     else:
         message.type = intstr.INT
         message.intVal = value
@@ -398,7 +403,7 @@ def _write_int_or_string(message: Any, value: Any) -> None:
 
 def _write_duration(message: Any, value: Any) -> None:
     if not isinstance(value, str):
-        raise _InvalidValue(f"expected a duration such as 90s, got {shown(value)}")
+        raise _InvalidValue(f"expected a duration such as 90s, got {describe_value(value)}")
     try:
         message.duration = parse_duration_ns(value)
     except ValueError as problem:
@@ -407,13 +412,13 @@ def _write_duration(message: Any, value: Any) -> None:
 
 def _write_strings(message: Any, value: Any) -> None:
     if not isinstance(value, list | None) or not all(isinstance(item, str) for item in value or ()):
-        raise _InvalidValue(f"expected a list of strings, got {shown(value)}")
+        raise _InvalidValue(f"expected a list of strings, got {describe_value(value)}")
     message.items.extend(value or ())
 
 
 def _write_raw(message: Any, value: Any) -> None:
     if not isinstance(value, dict):
-        raise _InvalidValue(f"expected an object, got {shown(value)}")
+        raise _InvalidValue(f"expected an object, got {describe_value(value)}")
     try:
         encoded = _dumps(value).encode()
     except (TypeError, ValueError, RecursionError) as problem:

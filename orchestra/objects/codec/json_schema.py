@@ -3,6 +3,9 @@
 Its JSON does not follow the rules of other messages: it has floating-point numbers, values of any type, names
 that are not identifiers (`$ref`), and fields that hold either a schema or something else. So the general
 encoder and decoder treat a schema as one value, and call this module for it.
+
+`large_json` gives the same results as the module `json`, but does not hold the GIL for a whole large
+document.
 """
 
 import math
@@ -13,16 +16,18 @@ from typing import Any, Final, TypeAlias
 from google.protobuf.descriptor import FieldDescriptor
 
 from orchestra.base import large_json
-from orchestra.objects.codec.problems import TYPE_INVALID, UNKNOWN, MapKey, shown
+from orchestra.objects.codec.problems import TYPE_INVALID, UNKNOWN, MapKey, describe_value
 
 # The limit for nested protobuf messages. Protobuf's parsers reject more than 100 levels, and a schema is sent
 # inside other messages. One level of `properties` takes two: the map's entry and its value.
 DEPTH_MAX: Final = 80
 TOO_DEEP: Final = f"is nested too deeply: a schema has at most {DEPTH_MAX // 2} levels"
 
-# A path as a linked list: the parent's path and the last step.
+# The path to a value as a linked list: the parent's path and the last step. A step is a field's name, a
+# list's index, or a MapKey, which is a string that messages print in brackets.
 _PathLink: TypeAlias = Any
-# A callback that takes a problem's path, message and reason.
+# A callback that takes a problem's path, message and reason. The reason is that of a Kubernetes field error:
+# TYPE_INVALID is "FieldValueTypeInvalid", and UNKNOWN is "FieldValueUnknown".
 ReportProblem: TypeAlias = Callable[[_PathLink, str, str], None]
 
 # The messages that hold either a schema or an alternative, each with the field of its alternative.
@@ -174,7 +179,7 @@ class SchemaReader:
             self._report_wrong_type(path, "a value that JSON can hold", value)
 
     def _report_wrong_type(self, path: _PathLink, expected: str, value: Any) -> None:
-        description = shown(value).encode(errors="replace").decode()
+        description = describe_value(value).encode(errors="replace").decode()
         self._report(path, f"expected {expected}, got {description}", TYPE_INVALID)
 
 

@@ -21,7 +21,7 @@ from orchestra.objects.codec.problems import (
     REQUIRED,
     TYPE_INVALID,
     FieldProblem,
-    shown,
+    describe_value,
 )  # fmt: skip
 from orchestra.objects.codec.schema import schema_of
 from orchestra.objects.codec.suggestions import nearest
@@ -64,7 +64,7 @@ def decode_manifest(
     The manifest of a view yields an object of the stored kind. With `strict`, unknown fields are problems.
     """
     if not isinstance(data, dict):
-        return None, (FieldProblem((), f"expected an object, got {shown(data)}", TYPE_INVALID),)
+        return None, (FieldProblem((), f"expected an object, got {describe_value(data)}", TYPE_INVALID),)
     api_version = data.get("apiVersion")
     kind_name = data.get("kind")
     problems = [
@@ -102,13 +102,13 @@ def _check_type_field(field: str, value: Any) -> FieldProblem | None:
         example = "apps/v1" if field == "apiVersion" else "Deployment"
         return FieldProblem((field,), f"is missing: every manifest names one, such as {example}", REQUIRED)
     if not isinstance(value, str):
-        return FieldProblem((field,), f"expected a string, got {shown(value)}", TYPE_INVALID)
+        return FieldProblem((field,), f"expected a string, got {describe_value(value)}", TYPE_INVALID)
     return None
 
 
 def _unknown_kind(name: str) -> str:
-    # `shown` quotes a value and adds its type, as in `"Pood" (a string)`.
-    unknown = f"unknown kind {shown(name).removesuffix(' (a string)')}"
+    # `describe_value` quotes a value and adds its type, as in `"Pood" (a string)`.
+    unknown = f"unknown kind {describe_value(name).removesuffix(' (a string)')}"
     # `kind_named` also knows plurals and short names, and `nearest` finds the most similar spelling.
     exact = kinds.kind_named(name)
     similar = exact.kind if exact is not None else nearest(name, list(kinds.BY_NAME))

@@ -63,7 +63,7 @@ class FieldProblem:
         return Violation(prefix + separator + field, self.message, self.reason)
 
 
-def shown(value: Any) -> str:
+def describe_value(value: Any) -> str:
     """Describes a JSON value for an error message, as in `5 (a number)`."""
     match value:
         case None:
@@ -85,7 +85,7 @@ def shown(value: Any) -> str:
 
 def without_value(message: str, value: Any) -> str:
     """Hides a secret in a message: replaces the description of `value` with its type, as in `a string`."""
-    text = shown(value)
+    text = describe_value(value)
     _, bracket, kind = text.rpartition(" (")
     return message.replace(text, kind.removesuffix(")")) if bracket else message
 

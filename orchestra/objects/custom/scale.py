@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from orchestra.base.errors import InternalError, Violation
-from orchestra.objects.codec.problems import shown
+from orchestra.objects.codec.problems import describe_value
 from orchestra.pb import apiextensions
 
 _REPLICAS_MAX: Final = 2**31 - 1
@@ -91,6 +91,6 @@ def _value_at(value: Any, steps: Steps, type_: type) -> Any:
         if type(value) is not expected:
             word = {int: "int64", str: "string", dict: "an object"}[expected]
             raise _WrongType(
-                f"{_format_path(steps[:depth])} accessor error: got {shown(value)}, expected {word}"
+                f"{_format_path(steps[:depth])} accessor error: got {describe_value(value)}, expected {word}"
             )
     return value if steps else None

@@ -7,7 +7,7 @@ path as a linked list: the pair of its parent's link and its key or index, or No
 
 from typing import Any, Final
 
-from orchestra.objects.codec.problems import PROBLEMS_MAX, TYPE_INVALID, UNKNOWN, FieldProblem, shown
+from orchestra.objects.codec.problems import PROBLEMS_MAX, TYPE_INVALID, UNKNOWN, FieldProblem, describe_value
 from orchestra.objects.codec.suggestions import DEPTH_MAX, nearest
 from orchestra.objects.schemas.embedded import RESOURCE_META_FIELDS, read_metadata
 from orchestra.objects.schemas.nodes import SchemaNode
@@ -94,8 +94,10 @@ class Pruner:
         """Prunes the apiVersion, the kind and the metadata of an embedded resource."""
         for key in ("apiVersion", "kind"):
             if not isinstance(value.get(key, ""), str):
-                # `shown` describes a JSON value, as in `5 (a number)`.
-                self._add((link, key), f"expected a string, got {shown(value.pop(key))}", TYPE_INVALID)
+                # `describe_value` describes a JSON value, as in `5 (a number)`.
+                self._add(
+                    (link, key), f"expected a string, got {describe_value(value.pop(key))}", TYPE_INVALID
+                )
         if "metadata" in value:
             # This drops unknown and malformed fields. Only with `strict` does it report the unknown ones.
             value["metadata"], problems = read_metadata(value["metadata"], strict=self._is_reporting)

@@ -1,9 +1,10 @@
 """Builds the Welcome messages, which give an agent the masters' addresses and its heartbeat interval.
 
-The hub sends the first Welcome when it accepts an agent's session. After each heartbeat, the agent gets
-another if the content has changed. The *pace* is the set of heartbeat and ping intervals for the cluster's
-size (see `heartbeat_intervals.py`). In a *large* cluster, agents connect to any master, which relays to the
-leader.
+Each node's agent keeps a *session*, a gRPC stream, with the leader (the master that runs the controllers).
+The leader sends the first Welcome when it accepts the session. After each heartbeat, the agent gets another
+if the content has changed. The *pace* is the set of intervals for heartbeats and HTTP/2 keep-alive pings that
+suits the cluster's size (see `heartbeat_intervals.py`). In a *large* cluster, agents connect to any master,
+which relays their sessions to the leader.
 """
 
 from collections.abc import Callable, Sequence
@@ -27,6 +28,7 @@ class WelcomeSender:
         lease_ms: the duration of a node's lease.
         nodes: returns the number of nodes in the cluster.
         large_nodes: the number of nodes above which the cluster is large.
+        liveness: the connection states of all nodes, from which controllers tell that a node is down.
     """
 
     def __init__(
@@ -52,7 +54,8 @@ class WelcomeSender:
         pace = pace_of(nodes, self._pace, self._large_nodes)
         if pace is not self._pace:
             self._pace = pace
-            # How much longer than in a small cluster an agent needs to notice that its master is gone.
+            # With longer intervals, an agent notices later that its master is gone. The slack is this extra
+            # delay, which is added to the timeouts for an agent to reconnect.
             self._liveness.slack_ns = pace.slack_ms * NS_PER_MS
             log.info(
                 "the cluster's size sets the pace of agents", nodes=nodes, heartbeat_ms=pace.heartbeat_ms,
@@ -65,6 +68,7 @@ class WelcomeSender:
 
         This spreads the connections of a large cluster over all masters.
         """
+        # An agent sets this if it has not chosen a master yet, and understands such a refusal.
         if not register.may_choose_master:
             return None
         pace = self.pace()
@@ -77,7 +81,8 @@ class WelcomeSender:
     def first_welcome(self, session: AgentSession, *, takes_receipt: bool) -> agent.MasterMessage:
         """Returns the Welcome that accepts an agent.
 
-        `takes_receipt` means that the agent's pods are unchanged, so it need not report them (`receipts.py`).
+        An agent that reconnects may send a *receipt* for the pods that it has (see `receipts.py`).
+        `takes_receipt` tells it that those pods are unchanged, so it need not report them.
         """
         message = self._welcome(session, tuple(self._masters()), self._pace_for(session))
         welcome = message.welcome
@@ -107,7 +112,8 @@ class WelcomeSender:
     @staticmethod
     def _welcome(session: AgentSession, masters: tuple[str, ...], pace: Pace) -> agent.MasterMessage:
         """Builds a Welcome, records its content in the session, and applies the pace to the connection."""
-        # `origin` is the agent's connection, or None if another master relays the session.
+        # `origin` is the agent's connection, or None if another master relays the session. A `keepalive` of
+        # None selects the server's default for pings.
         if session.origin is not None:
             session.origin.keepalive = pace.keepalive if pace.is_large else None
         session.masters = masters

@@ -1,8 +1,9 @@
 """The latest CPU and memory usage ("load") of the pods that HorizontalPodAutoscalers scale.
 
 This takes the place of Kubernetes' metrics-server. An autoscaler *follows* the pods whose usage it needs. The
-server of the agents' sessions (`control.agents`) asks each node's agent to measure the followed pods on that
-node, and stores the reports here. The data is only in the leader's memory.
+gRPC server to which the nodes' agents connect (`control.agents`) asks each agent to measure the followed pods
+on its node, and stores the reports here. The data is only in the memory of the leader (the master that runs
+the controllers).
 
 A *key* identifies an autoscaler: it is the key in the autoscaling controller's work queue.
 """
@@ -94,10 +95,13 @@ class PodLoads:
         return followed.load
 
     def subscribe(self, handler: Callable[[Hashable], None]) -> None:
-        """Calls `handler` with an autoscaler's key when one of its pods is first measured, or spikes."""
+        """Calls `handler` with an autoscaler's key when it should look at its pods without delay.
+
+        That is when one of them is first measured, or an agent reports a sharp rise in its usage.
+        """
         self._handlers.append(handler)
 
-    # -- for the server of the agents' sessions --------------------------------------------------------
+    # -- for the server to which the agents connect ----------------------------------------------------
 
     def followed_on(self, node: str) -> Set[str]:
         """Returns the uids of the pods that a node's agent should measure."""

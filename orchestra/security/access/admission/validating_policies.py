@@ -26,7 +26,11 @@ if TYPE_CHECKING:
 
 
 async def authorize(gate: Gate, author: Author, check: "AccessCheck") -> "AccessDecision":
-    """Evaluates a CEL expression's `authorizer….check()` for the write's author. Raises: Unavailable."""
+    """Evaluates a CEL expression's `authorizer….check()`. Raises: Unavailable.
+
+    `author` is the user whose write is being admitted. The check is for that user, unless the expression
+    names a ServiceAccount.
+    """
     from orchestra.objects.cel import AccessDecision
 
     account = check.service_account
@@ -45,6 +49,7 @@ async def authorize(gate: Gate, author: Author, check: "AccessCheck") -> "Access
         return AccessDecision(True, "allowed by the role of this controller in Kubernetes")
     try:
         is_allowed = await gate.allows(user, attributes)
+        # `reason` describes the RBAC binding that allows the request.
         return AccessDecision(is_allowed, gate.authorizer.reason(user, attributes) if is_allowed else "")
     except Forbidden as error:
         return AccessDecision(False, error=error.message)
@@ -62,6 +67,7 @@ class ReadableParameters(Plugin[Any]):
         self._gate = gate
 
     async def admit(self, request: Request[Any]) -> None:
+        # CALLER is a context variable with the authenticated client of the API request that is being served.
         caller = CALLER.get()
         spec = request.obj.spec
         is_policy = request.kind is VALIDATING_ADMISSION_POLICY
@@ -70,6 +76,7 @@ class ReadableParameters(Plugin[Any]):
         is_same = request.old is not None and all(
             getattr(spec, each) == getattr(request.old.spec, each) for each in relevant_fields
         )
+        # A superuser may do everything. For other users, `may` asks the authorizer.
         if is_same or not spec.HasField(field) or caller.user.is_superuser:
             return
         attributes, missing_text = (
@@ -97,8 +104,9 @@ class ReadableParameters(Plugin[Any]):
     ) -> tuple[Attributes, str]:
         """Returns the permission that a binding's author needs, and the message for its absence."""
         reference = spec.paramRef
+        # The authorizer keeps an informer cache for each kind that it is asked for.
         policies = self._gate.authorizer.cache(VALIDATING_ADMISSION_POLICY)
-        # Waits until the gate's caches have every write so far.
+        # Waits until those caches have every write so far.
         await self._gate.catch_up()
         group, resource = _parameter_resource(self._gate.authorizer.kinds, policies.get("", spec.policyName))
         verb = "get" if reference.name else "list"
@@ -114,7 +122,10 @@ class ReadableParameters(Plugin[Any]):
 def _parameter_resource(
     kinds: Registry, policy: "admissionregistration.ValidatingAdmissionPolicy | None"
 ) -> tuple[str, str]:
-    """Returns the group and the resource of a policy's parameters, with "*" for what is not known."""
+    """Returns the group and the resource of a policy's parameters, with "*" for what is not known.
+
+    `kinds` is the registry of the kinds that the API serves.
+    """
     if policy is None or not policy.spec.HasField("paramKind"):
         return "*", "*"
     kind = policy.spec.paramKind

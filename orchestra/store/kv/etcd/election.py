@@ -3,6 +3,8 @@
 As in etcd's own elections, the master that creates LEADER_KEY leads until the key is deleted, which happens
 when its lease expires. That period is its "term". Every write of the leader compares the key's create
 revision (the term's "guards"), so etcd refuses the writes of a former leader.
+
+The protocols `LeaderElection` and `LeaderTerm`, which the classes here implement, are in `store.kv.election`.
 """
 
 import asyncio
@@ -89,6 +91,7 @@ class EtcdElection:
         self._me = Leader(name, address)
         self._ttl_seconds = max(ttl_seconds, 2)
         self._clock = clock or SystemClock()
+        # The supervisor runs a task, and restarts it if it crashes. `rng` gives the delays a random jitter.
         self._supervisor = Supervisor("election", rng=store.rng)
         self._backoff = Backoff(RETRY_MS, RETRY_MS_MAX, rng=store.rng)
         self._leader: Leader | None = None
@@ -188,7 +191,7 @@ class EtcdElection:
             requested_ns = self._clock.monotonic_ns()
             self._lease = await self._store.lease_grant(self._ttl_seconds)
             self._renewed_ns = requested_ns
-        # The revision is used as the term's number, since it grows.
+        # "term" numbers the terms in ascending order. It is etcd's revision when the key was found absent.
         value = {"name": self._me.name, "address": self._me.address, "term": revision}
         absent = Compare(LEADER_KEY, CompareTarget.CREATE, CompareResult.EQUAL, 0)
         put = Put(LEADER_KEY, json.dumps(value).encode(), self._lease)

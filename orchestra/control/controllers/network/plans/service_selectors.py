@@ -1,6 +1,7 @@
 """An index that finds the Services that select a pod, without testing the selectors of all Services.
 
-The scale-to-zero controller uses it, and so does the dispatcher that chooses the updates for each agent.
+The controller that scales idle workloads to zero replicas uses it. So does the code that sends pods to the
+nodes' agents (`agents.feeds.dispatcher`), to tell whether a terminating pod is behind a Service.
 """
 
 from orchestra.control.controllers.network.plans.endpoint_slices import needs_managed_slices
@@ -24,7 +25,11 @@ class ServiceSelectorIndex:
         self._label_by_service: dict[tuple[str, str], _Label] = {}
 
     def service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
-        """Updates the index. It is a handler for the informer of Services."""
+        """Updates the index. It is a handler for the informer of Services.
+
+        It indexes only the Services that need managed EndpointSlices: those that have a selector and are not
+        of the type ExternalName.
+        """
         if old is not None and needs_managed_slices(old):
             label = self._label_by_service.pop((old.metadata.namespace, old.metadata.name))
             del self._selectors[label][old.metadata.name]
