@@ -10,6 +10,9 @@ again whenever a file in it is saved. The work is done in `hosts/local`, by thes
 
 While nothing needs its attention, `up` "hibernates" to free its memory: it replaces itself with a tiny
 program, and continues as `up_resume.py` when there is work again.
+
+A `Session` is one run of a command, with its options and its output. `progress.say` prints a line that stays,
+and `progress.show` prints one that the next line overwrites.
 """
 
 import asyncio
@@ -83,13 +86,15 @@ def _run_up(session: Session) -> int:
 
 
 def _install_nft(session: Session) -> None:
-    """Installs nft if it is missing, as `fleet up --fix` does. Raises: OrchestraError."""
+    """Installs nft, the program that the pod network needs, if it is missing. Raises: OrchestraError."""
     from orchestra.hosts.doctor.host import missing_nft_findings
     from orchestra.hosts.doctor.local_machine import apply_fix, local_facts
     from orchestra.hosts.doctor.purpose import MachinePurpose
 
     if os.geteuid():
         raise UsageError("only root can install packages: run this as root, or without --fix")
+    # Inspect this machine for its default purpose, which is to run a master and an agent. A finding is a
+    # problem, and its `fix` is the command that solves it.
     for finding in missing_nft_findings(local_facts(MachinePurpose())):
         if not finding.fix:
             raise OrchestraError(
@@ -133,6 +138,7 @@ def _load_manifests(session: Session) -> list[ApiObject] | None:
     from orchestra.cli.resources.files import load, namespaces_first, set_namespaces
 
     loaded = load(session.options.filename, recursive=session.options.recursive, custom=True)
+    # Parse the custom objects with the CustomResourceDefinitions that are among the same manifests.
     resolve_custom_objects(loaded, defined_kinds(loaded), "add its CustomResourceDefinition to the files")
     session.warn_all((*loaded.warnings, *loaded.problems))
     settings = session.settings
@@ -150,6 +156,7 @@ async def _run_cluster(session: Session, objects: Sequence[ApiObject], stop: asy
         masters=options.masters,
         data_dir=Path(options.data_dir) if options.data_dir else None,
         port=options.port,
+        # If the user has chosen the port, it is an error if it is in use. Otherwise another port is taken.
         exact_port="port" in session.given_flags,
         capacity=options.capacity,
         runtime=options.runtime,
@@ -179,6 +186,7 @@ async def _run_cluster(session: Session, objects: Sequence[ApiObject], stop: asy
             f"logs in {cluster.data_dir}"
         )
         shared_arguments = session, cluster, progress, haproxy
+        # This runs the two steps in turn, and returns when `stop` is set.
         await keep_running(
             cluster,
             stop,
@@ -199,6 +207,7 @@ async def _bring_up(
     """Waits for the nodes, applies the objects, and prints the state of the cluster."""
     from orchestra.client import Client, Credentials
 
+    # A process of the user who runs the masters needs no credentials on this machine.
     async with Client(cluster.server, credentials=Credentials()) as client:
         await wait_for_nodes(client, cluster, progress.show)
         progress.say(await _describe_listeners(client, cluster))
@@ -208,6 +217,7 @@ async def _bring_up(
 
             known = KnownCluster(list(cluster.servers.values()))
             await renew_entries(known, Credentials(), progress.say)
+            # Warn if kubectl's current context is for another local cluster, which is not running.
             warn_of_stopped_cluster(known, progress.say)
         # Missing features of the nodes are reported first, because applications may fail for these reasons.
         for text in await find_node_limitations(client, cluster.data_dir):
@@ -215,8 +225,8 @@ async def _bring_up(
         localhost_ingresses = LocalhostIngresses(
             client, haproxy, progress.say, creates_ingresses=session.options.localhost
         )
-        # The first Ingress starts the ingress proxy. That comes last, so that the proxy takes no host port
-        # that an application needs.
+        # `deploy` applies the objects and waits until they are ready. The Ingresses come last, because the
+        # first one starts HAProxy, which must not take a host port that an application needs.
         services = await deploy(client, cluster, objects, progress.show, progress.say)
         await localhost_ingresses.create_for(services)
         host_name_lines = await localhost_ingresses.report_urls() if cluster.agents else []
@@ -244,6 +254,7 @@ async def _maintain(
             work = hibernate_when_idle(
                 cluster, haproxy, stop, began=progress.began, verbosity=session.options.v
             )
+        # Run both until one of them ends.
         await first_of(haproxy.run(client), work)
 
 
@@ -322,8 +333,11 @@ COMMANDS = (
             NODE_EVICTION_GRACE,
             Flag("fix", "As root: install nft, which the pod network needs, if it is missing.", type="bool"),
             INSECURE,
+            # Whether pods get addresses of their own, and whether their traffic takes a tunnel.
             NETWORK,
+            # Whether containers run their images, or programs of the node.
             IMAGES,
+            # The file with the mirrors and credentials of image registries.
             REGISTRIES,
             Flag(
                 "localhost",
@@ -335,6 +349,8 @@ COMMANDS = (
                 "watch", "A folder to run as an application, and to redeploy whenever a file in it is saved."
             ),
             Flag("app-port", "The port on which the watched program listens.", type="int", default=8080),
+            # How the watched folder is built: the base image, the build tool, ignored paths to include
+            # anyway, and the version of Python.
             BASE,
             BUILDER,
             INCLUDE,
@@ -354,7 +370,9 @@ COMMANDS = (
     # Five nodes, with state that is kept
     orchestra up --agents 5 --data-dir ./cluster
     """,
+        # The command creates its own event loop.
         run_standalone=_run_up,
+        # The arguments after `--` are the command for the watched folder's container.
         takes_command=True,
     ),
 )

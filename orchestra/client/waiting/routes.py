@@ -70,6 +70,7 @@ async def wait_for_route(
     while True:
         ingress = await client.get(INGRESS, metadata.namespace, metadata.name)
         addresses = addresses_of(ingress)
+        # The port for HTTP or HTTPS, among those in the Ingress's status.
         port = port_of(ingress, has_tls=route.has_tls)
         status = 0
         why_not = ""
@@ -78,6 +79,7 @@ async def wait_for_route(
             status, why_not, may_change = await _request(address or addresses[0], port, route)
         if status == 404:
             may_change = now() < began + _ROUTE_LOAD_SECONDS
+        # Waiting does not help if the Ingress reports a problem with the host's certificate.
         if why_not == NO_CERTIFICATE and failed_certificate(ingress, route.host):
             may_change = False
         if not may_change or now() >= began + seconds:

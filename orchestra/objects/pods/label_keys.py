@@ -1,6 +1,6 @@
 """Implements matchLabelKeys and mismatchLabelKeys in pod affinity and topology spread constraints.
 
-When a pod is created, the Pod strategy turns each such key into a selector requirement that has the value of
+When a pod is created, the API server turns each such key into a selector requirement that has the value of
 the pod's own label.
 """
 

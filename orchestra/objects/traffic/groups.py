@@ -3,7 +3,11 @@
 A *group* is the set of IP addresses that a peer's selectors match (see `compiling`). The addresses belong to
 *endpoints*: pods, and each node's ingress proxy and DNS server. A node *has* a group while it enforces a
 policy that refers to the group. `node_needs` decides that, and is the only user of this module. It runs on
-the leading master.
+the control plane server that runs the controllers.
+
+In a `GroupDefinition`, `scope.pods` is the pod selector, and `scope.namespaces` is a namespace's name or a
+namespace selector. A `LabelIndex` finds the objects that a selector may match, and a `SelectorIndex` finds
+the selectors that may match an object's labels. Their `candidates` may include some that do not match.
 """
 
 from bisect import bisect_right
@@ -30,7 +34,7 @@ class PolicyUpdate(NamedTuple):
 
     # Identifies the subject. A later update with the same key supersedes an earlier one.
     key: Hashable
-    # A serialized wire.Piece.
+    # A serialized wire.Piece, which is the protobuf message for one such update.
     piece: bytes
     # Whether the subject is removed, and not added or replaced.
     removed: bool = False
@@ -65,8 +69,9 @@ class _Group:
 
     def members_at(self, address: str, endpoint: TrafficEndpoint) -> list[bytes]:
         """Returns the serialized members for one address of an endpoint that the group selects."""
-        # If the policy uses named ports, a member is an address with a port number. Each name is a pair that
-        # begins with the protocol. `spans` then may limit the members to sorted (first, last) address ranges.
+        # If the policy uses named ports, `names` has them as (protocol, port name), and a member is an
+        # address with a port number. Any `spans` then limit the members to these sorted (first, last) ranges
+        # of addresses.
         names = self.definition.names
         spans = self.definition.spans
         if not names:
@@ -228,7 +233,7 @@ class GroupTracker:
             yield
 
     def owner_of(self, address: str) -> TrafficEndpoint | None:
-        """Returns the endpoint that owns an IP address, or None."""
+        """Returns the endpoint that owns an IP address, or None. Of several pods, it is the newest."""
         return address_owner(self._claimants.get(address, {}).values())
 
     def _memberships(

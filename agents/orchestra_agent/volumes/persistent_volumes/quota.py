@@ -54,7 +54,7 @@ def limit_folder(folder: Path, size: int) -> bool:
     It returns False if the file system, the kernel or the agent's privileges allow no project quota.
     Raises: OSError, VolumeFailure.
     """
-    # Only the host's real root, uid 0, may set quotas.
+    # Only the host's real root may set quotas, and not a process that is root only in a user namespace.
     if user_ids.host_uid() != 0:
         return False
     fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -64,8 +64,8 @@ def limit_folder(folder: Path, size: int) -> bool:
         _, _, project, _ = _attributes(fd)
         if project < _FIRST_PROJECT:
             project = _unused_project(fd, zlib.crc32(os.fsencode(folder)))
-            # A moved or restored volume has files already. The folder itself gets the id last, so that an
-            # interrupted walk is repeated.
+            # A moved or restored volume has files already. `walk` yields each path with its status, and a
+            # directory after its entries. So the folder gets the id last, and an interrupted walk is redone.
             for path, found in walk(folder):
                 _set_project(path, project, _INHERITS if stat.S_ISDIR(found.st_mode) else 0)
         blocks = -(-size // _BLOCK_BYTES)

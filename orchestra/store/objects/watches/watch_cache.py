@@ -6,6 +6,9 @@ built once, and a link is freed when the last cursor has passed it.
 
 A feed never waits for a watcher. It drops a cursor that is too far behind, and that watcher then catches up
 from the store's history. The "weight" of a change or an event is about its size in bytes.
+
+A `Filter` has the kind, the key range and the selectors of a watch. A bookmark is a batch without events,
+which only tells the watcher the current revision.
 """
 
 import asyncio
@@ -179,6 +182,7 @@ class KindFeed:
         self.kind = kind
         self.revision = cache.store.revision
         self._cache = cache
+        # The groups by their filters. Its `candidates` are the groups that a change may concern.
         self._groups: WatcherIndex[_WatcherGroup] = WatcherIndex(kind, cache.events.decoder)
         # Every change of the kind after `_recent_since` is in `_recent`.
         self._recent: deque[Event] = deque()
