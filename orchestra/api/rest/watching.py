@@ -3,7 +3,8 @@
 `routes.py` registers it for every stored kind. The store delivers events in batches, and a batch without
 events is an opportunity for a bookmark. All watchers of a change share one `ObjectEvent`, whose dictionary
 `forms` caches the encoded event, so that it is encoded once for each format. A revision is a resourceVersion
-as a number.
+as a number. `call.resource` is the requested kind in the URL's API version, and its `stored` is that kind as
+the store has it.
 """
 
 import asyncio
@@ -67,6 +68,8 @@ class WatchHandler:
         revision = parse_resource_version(query.text("resourceVersion"))
         if not initial:
             try:
+                # This raises Expired if the caller may not see the changes after this revision, because they
+                # date from before the namespace was created.
                 await self._watches.check_start(call.resource.stored, call.target.namespace, revision)
             except Expired as error:
                 # As in Kubernetes, this is an ERROR event. After an HTTP error, clients would retry with the
@@ -79,6 +82,7 @@ class WatchHandler:
             call.target.namespace,
             revision=revision,
             initial=initial,
+            # The API version to which the store has to convert custom objects, if any.
             form=renderer.conversion_target,
             **selector_arguments(call),
         ) as watch:
@@ -138,6 +142,7 @@ class _EventSender:
         last_bookmark_at = loop.time()
         try:
             async for batch in watch:
+                # `initial_end` marks the last batch of the initial events, those for the existing objects.
                 if batch.events or batch.initial_end:
                     has_large_object = any(len(event.value) > LARGE_OBJECT_BYTES for event in batch.events)
                     await send(
@@ -166,7 +171,7 @@ class _EventSender:
         )
 
     async def _encode_batch_in_thread(self, batch: ObjectBatch) -> Iterable[bytes]:
-        """Like `_encode_batch`, but encodes large objects in a thread."""
+        """Like `_encode_batch`, but encodes large objects in a thread, for which all watches take turns."""
         if self._format.as_kind == TABLE:
             return await compute_in_thread(lambda: list(self._encode_batch(batch)), "encoding")
         for event in batch.events:
@@ -230,6 +235,7 @@ class _EventSender:
 async def _write(request: HttpRequest, pieces: Iterable[bytes]) -> None:
     for count, chunk in enumerate(formats.in_chunks(pieces, _CHUNK_BYTES, _CHUNK_EVENTS)):
         if count:
+            # Lets other tasks run if the time slice for writing API responses is used up.
             await yield_if_due(for_response=True)
         await request.write(chunk, WRITE_TIMEOUT_SECONDS)
 

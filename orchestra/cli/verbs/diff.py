@@ -3,6 +3,8 @@
 It compares each "live" object, as it is stored, with the "merged" object that a server-side dry run of apply
 returns. The exit code is 1 if there are differences, and 2 after an error. The values of Secrets are masked,
 but the output shows which of them would change.
+
+A `Session` is one run of a command: its parsed options, its API client and its output.
 """
 
 import asyncio
@@ -51,6 +53,7 @@ def comparable_yaml(
     live: ApiObject | None, merged: ApiObject, *, managed_fields: bool = False
 ) -> tuple[str, str]:
     """Returns both objects as YAML, without the last-applied annotation. A missing live object becomes ""."""
+    # `manifest` converts an object to plain JSON data.
     before = manifest(live, managed_fields=managed_fields) if live is not None else None
     after = manifest(merged, managed_fields=managed_fields)
     for data in (before, after):
@@ -152,6 +155,7 @@ async def _run_external_diff(
         for side in (live, merged):
             side.mkdir()
         for name, before, after in differences:
+            # `file_name_for` escapes the characters that Windows does not allow in file names.
             if before:
                 (live / file_name_for(name)).write_text(before, encoding="utf-8")
             (merged / file_name_for(name)).write_text(after, encoding="utf-8")

@@ -4,6 +4,9 @@ It is the short form of `orchestra why`, which simulates the scheduler in the co
 too large for that, or the user may not list enough objects, it falls back on the scheduler's Event about the
 "nearest" node, the one that comes closest to fitting the pod. The scheduler's code is imported only once a
 pod is known to be unschedulable.
+
+A `Session` is one run of a command: its settings, its API client and its output. `printable` escapes the
+characters with which a text could control the terminal.
 """
 
 from collections.abc import Sequence
@@ -29,6 +32,7 @@ _POLL_SECONDS: Final = 1.0
 
 def implicit_namespace(session: Session) -> str:
     """Returns the namespace that a suggested command need not name, because it is the user's default."""
+    # A namespace is explicit if it comes from -n.
     return "" if session.settings.is_namespace_explicit else session.settings.namespace
 
 
@@ -54,6 +58,7 @@ async def unschedulable_pods(session: Session, obj: ApiObject) -> Sequence[core.
             log.debug("cannot list the pods of a workload", error=error)
             return []
         pods = page.items
+    # `unscheduled_message` is the message of a false condition PodScheduled, or else "".
     return [pod for pod in pods if unscheduled_message(pod)]
 
 

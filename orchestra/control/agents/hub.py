@@ -1,4 +1,4 @@
-"""Serves the sessions of all agents while this master is the leader.
+"""Serves the sessions of all agents while this master is the leader, the one that runs the controllers.
 
 A *session* is the long-lived gRPC stream between a node's agent and the leader. `api/grpc` passes each such
 stream to `AgentHub.Session`, which takes these steps:
@@ -7,14 +7,16 @@ stream to `AgentHub.Session`, which takes these steps:
 2. It writes the Node object, and queues the *initial snapshot*: all objects that the agent needs.
 3. It streams *updates* (changed objects) from the session's outbox, while `Inbox` handles the agent's
    messages. A session is *synced* once the agent has applied the initial snapshot.
-4. When the stream ends, it reports to `Liveness` whether the node is lost or its agent is expected back.
+4. When the stream ends, it reports to `Liveness` (the controllers' view of which nodes are alive) whether the
+   node is lost or its agent is expected back.
 
 The hub also creates and connects the components that all sessions share, above all the *feeds*, each of which
 produces the updates for one subject. It runs on one event loop, and keeps no state in the store.
 
 A *round* sends the collected changes of shared objects, such as Services, to all agents. A terminating pod is
 *drained* once no node routes new connections to it, and a *withdrawal* is the change of an EndpointSlice that
-removes it. The *pace* is the set of heartbeat and ping intervals for the cluster's current size.
+removes it. The *pace* is the set of heartbeat and ping intervals for the cluster's current size. An agent's
+*instance* is an id that is new at each start of its process.
 """
 
 import asyncio
@@ -128,34 +130,47 @@ class AgentHub:
         # The wall time at which the store was last restored from a backup, or None. The control plane sets it
         # before start().
         self.restored_ns: int | None = None
+        # The clients' open streams to agents, for logs, exec and port forwarding.
         self.relays = StreamRelays()
+        # Asks agents for their pods' current resource usage.
         self.usage_queries = UsageQueries()
+        # Which nodes offer which images for other nodes to download.
         self.image_peers = ImagePeers(objects.rng)
         self._objects = objects
         self._recorder = recorder
         self._nodes = informers.of(NODE)
         self._registration_queue = RegistrationQueue()
+        # Builds the Welcome messages, which accept an agent and tell it the masters' addresses and the pace.
         self._welcomes = WelcomeSender(master, masters, lease_ms, self._node_count, large_nodes, liveness)
         self._sessions = SessionTable(liveness, objects.clock)
         self.service_use = service_use or ServiceUse()
         self.service_use.agent_outboxes = lambda: {
             each.node: each.outbox for each in self._sessions if each.synced
         }
+        # Which masters the nodes cannot reach.
         self.reachability = MasterReachability(self._sessions, objects.rng)
         self.rounds = Rounds(objects.store, informers, lambda: self._drain_notifier.drains.last_withdrawal)
         self.service_use.delay_ms = self.rounds.delay_ms
         self._drain_notifier: DrainNotifier = DrainNotifier(
             self._sessions, objects.clock, self.rounds.delay_ms
         )
+        # Sends each node its pods, and the other API objects that it needs.
         self._feed = ObjectFeed(informers, self._sessions, self.rounds, self._drain_notifier)
+        # The digests of the tags in the built-in image registry.
         self.tags = TagFeed(objects.store, self.rounds)
+        # The HTTP routes of Ingresses and Gateways, for the nodes' proxies.
         self.routes = RouteFeed(self._sessions)
         self._loads = LoadFeed(loads or PodLoads(objects.clock), self._sessions, self.usage_queries)
+        # Each node's extended resources, and the folders in which StorageClasses keep their volumes.
         self.resources = ResourceFeed(informers, self._sessions, space or CapacityTracker())
         self._pod_cidrs = PodCidrAllocator(objects, informers)
+        # Decides after a stream has broken whether the whole node is lost, or only its agent has died.
         self._crash_detector = CrashDetector(liveness, eviction_grace_ms / 1000)
+        # Lengthens the leases in a large cluster, whose agents need longer to reach a new leader.
         self.lease_extension = LeaseExtension(objects, liveness, lease_ms)
+        # Before leases are renewed, `check_guards` confirms with the store that this master still leads.
         self._leases = LeaseRenewer(objects.check_guards, self._welcomes.pace, self.lease_extension.grant)
+        # A receipt is a digest of the versions of a node's pods, which its agent presents when it reconnects.
         self._receipts = Receipts(self._feed.pods, self._may_lack_pods)
         self._inbox = Inbox(
             clock=objects.clock, liveness=liveness, crash_detector=self._crash_detector,
@@ -256,7 +271,7 @@ class AgentHub:
 
         `relay` is the name of the master that relays the stream, or "" if the agent is connected directly.
         """
-        # An agent that authenticates with a node certificate has only a node's rights.
+        # An agent that authenticates with a node certificate has only a node's rights (`is_restricted`).
         has_certificate = bool(CALLER.get().user.node)
         opened = await self._open(
             await _first_message(requests), self._objects.clock.wall_ns(), has_certificate
@@ -266,6 +281,7 @@ class AgentHub:
             return
         session, register = opened
         session.relay = relay
+        # The origin describes the agent's own connection to this master, which a relayed session lacks.
         session.origin = context.origin() if context is not None and not relay else None
         try:
             async with session:
@@ -296,6 +312,7 @@ class AgentHub:
         await yield_if_due()
         # Converts the message's timestamps from the node's clock to this master's.
         clock.translate_received(first, received_ns)
+        # The caller needs the permission to act as the agent of this node.
         await CALLER.get().require(CONNECT_AGENT._replace(name=register.name))
         if refused := refusal_reason(register, is_restricted=has_certificate):
             return refused_message(register, refused)
@@ -316,6 +333,7 @@ class AgentHub:
             slot.release()
             raise
         session = self._new_session(register, clock, slot, has_certificate)
+        # Whether the agent understands updates that carry its pods' ServiceAccount tokens.
         if register.takes_tokens:
             session.sign_pod_token = self.token_signer()
         self._sessions.add(session)
@@ -326,6 +344,7 @@ class AgentHub:
 
     def _name_taken(self, register: agent.Register, why: str) -> agent.MasterMessage:
         """Returns the refusal for an agent whose node name is in use, with an Event if the user must act."""
+        # Displaced means that the agent which has the name is alive, so two machines run under one name.
         displaced = self._sessions.is_displaced(register)
         node = self._nodes.get("", register.name) if displaced else None
         if node is not None:
@@ -378,8 +397,9 @@ class AgentHub:
             session.pod_reports.enqueue(register.pods)
         self.image_peers.record_report(node, register.images)
         self._drain_notifier.drains.session_opened(node)
+        # The update that tells the agent of a recent restore from a backup, or nothing if there was none.
         restore_notice = restore_updates(self.restored_ns, self._objects.clock.wall_ns())
-        # With a valid receipt (a digest of its pods' versions), the agent need not be sent its pods again.
+        # With a valid receipt, the agent need not be sent its pods again.
         keeps_pods = self._receipts.is_valid(register)
         self.resources.session_opened(session, register)
         routes = self.routes.snapshot(node)
@@ -388,6 +408,7 @@ class AgentHub:
         for key, update in restore_notice.items():
             session.outbox.push_ahead(key, update)
         keep_pods_notice = KEEPS_PODS if keeps_pods else {}
+        # After a restore, the agent may not resume from its bookmark, and is sent all shared objects.
         session.outbox.begin({**snapshot, **keep_pods_notice, **routes}, may_resume=not restore_notice)
         self._drain_notifier.notify([(node, uid) for uid in self._drain_notifier.drains.drained_on(node)])
         self._loads.session_opened(node)
@@ -428,6 +449,7 @@ class AgentHub:
         if session.synced and not self._stopping:
             now_ns = self._objects.clock.monotonic_ns()
             if session.is_agent_expected:
+                # The agent has already opened a newer session, or the stream broke at a relaying master.
                 self._crash_detector.expect_reconnect(node, session.instance, now_ns)
             elif session.attended and session.restarting_seconds is None:
                 # The agent announced no restart. "Attended" means that its spawner will call if it has died.

@@ -1,7 +1,8 @@
 """Describes what a machine is meant to run, and so which ports and folders have to be checked on it.
 
 A machine has the role "master" (control plane), the role "agent" (node), or both. `orchestra doctor` derives
-the roles from the local processes and configuration files, and `orchestra fleet up` from its inventory.
+the roles from the local processes and configuration files. `orchestra fleet up`, which installs Orchestra on
+machines over SSH, takes them from the user's list of those machines.
 """
 
 from collections.abc import Mapping

@@ -7,7 +7,7 @@ The archive's comment is the last thing in the file. It contains the offset at w
 CRC-32 of the items' names and comments. An item that could not be read while the backup was taken is still
 listed, with the reason as its comment.
 
-All functions here do blocking I/O.
+All functions here do blocking I/O. A `Disk` is the interface through which the store reads and writes files.
 """
 
 import contextlib

@@ -79,16 +79,19 @@ def enter_namespaces(settings: AgentSettings) -> None:
     Raises: OrchestraError if the data directory cannot be used.
     """
     if settings.runtime == "host":
+        # Containers are then plain processes, without namespaces.
         user_ids.agent_namespace.why_not = "the agent runs with --runtime=host"
         return
     netns.pod_network.unavailable_reason = rootless.why_no_network()
     if netns.pod_network.unavailable_reason or settings.network == HOST:
+        # There will be no pod network, so only enter a user namespace that owns the data directory's files.
         user_namespace.enter_for(settings.data_dir)
         return
     _holder.uid = os.geteuid()
     _holder.network_id = _network_id(settings)
     id_file = settings.data_dir / NETWORK_FILE
     try:
+        # If a spawner from an earlier run of this agent is still alive, join its user namespace.
         if (namespace := user_namespace.open_spawner_namespace(settings.data_dir)) is not None:
             user_namespace.enter(namespace)
             os.close(namespace)
@@ -134,6 +137,7 @@ def _connect_to_holder() -> None:
                 if connection.connect_ex(_holder.socket_name) != 0:
                     _start_holder(connection)
                 elif not is_trusted(connection):
+                    # The peer is not a process of this user outside of any container.
                     raise PermissionError("another user's program has the socket of the pod network")
                 message, namespaces, _, _ = socket.recv_fds(connection, bufsize=1024, maxfds=2)
                 if message:
@@ -160,6 +164,7 @@ def _start_holder(connection: socket.socket) -> None:
         if not _is_in_user_namespace():
             with open(user_namespace.create(), "rb", buffering=0) as namespace:
                 user_namespace.enter(namespace.fileno())
+        # `is_rootless` means that the agent already has the network namespace, from an earlier holder.
         network_fd = os.dup(netns.pod_network.fd) if netns.pod_network.is_rootless else netns.create()
         try:
             fds = (listener.fileno(), network_fd)
@@ -195,6 +200,7 @@ def _adopt_namespaces(message: str, user_fd: int, network_fd: int) -> None:
             raise OSError(message)
         if not pod_network.is_rootless:
             pod_network.fd = os.dup(network_fd)
+            # The tunnel's packets leave from the namespace's own address in slirp4netns' subnet.
             pod_network.tunnel_source = uplink.ADDRESS if _holder.network_id == _TUNNEL else None
 
 

@@ -7,7 +7,8 @@ and only as parsed addresses and numbers. This module does no I/O.
 
 A master is a control-plane server, which serves the Kubernetes API. A Service scales to zero if its workload
 is stopped when idle; the imported `service_may_sleep` tests for that. A `NetworkLayout` has the node's name,
-its address, and the cluster's address ranges for each IP family.
+its address, and for each IP family the cluster's address ranges and the `gateway`, which is the node's own
+address in the pod network.
 
 Source: Kubernetes, "Virtual IPs and Service Proxies".
 """
@@ -102,7 +103,7 @@ def frontends_of(
 ) -> dict[NatFrontend, NatTarget]:
     """Returns the frontends of one Service on the node that `layout` describes, each with its target.
 
-    `offline` means that the objects were loaded from disk, so that their readiness may be out of date.
+    `offline` means that the objects are the agent's copy on disk, so that their readiness may be out of date.
     Endpoints on the `unreachable_nodes` are left out if other endpoints remain. That does not apply to UDP
     or with session affinity, where it would move existing clients to other endpoints.
     """
@@ -117,8 +118,8 @@ def frontends_of(
             port, family_slices, layout.node, zone=layout.zone, local_only=local_only, offline=offline
         )
         # After scaling from zero, the pod may run on another node than the one that holds the connection, so
-        # the policy Local is relaxed. That is not needed for a LoadBalancer address that the agents announce
-        # with ARP or NDP, because such an address moves to the pod's node.
+        # the traffic policy Local is relaxed. That is not needed for an address from Orchestra's own pool of
+        # LoadBalancer addresses: the agents announce it with ARP or NDP, and it moves to the pod's node.
         is_announced = rank is Rank.LOAD_BALANCER and not spec.loadBalancerClass and layout.in_pool(ip)
         if scales_to_zero and local_only and not chosen and not is_announced:
             return target(rank, ip, port, local_only=False)
@@ -138,7 +139,8 @@ def frontends_of(
                 continue
             is_internal = rank is Rank.CLUSTER_IP
             if is_served_by_other_proxy(service):
-                # Without an entry, the rule that rejects unknown cluster IPs would refuse the connection.
+                # A label such as service.kubernetes.io/service-proxy-name exempts the Service. Without an
+                # entry, the rule that rejects unknown cluster IPs would refuse the connection.
                 if is_internal:
                     frontends[frontend] = NatTarget(Rank.EXEMPT)
                 continue
@@ -156,7 +158,8 @@ def _master_frontends(targets: Iterable[NatTarget]) -> dict[NatFrontend, NatTarg
     frontends = {}
     for target in targets:
         for master in target.endpoints:
-            # A master that listens on 127.0.0.1 is listed as LOCAL_API_HOST, which pods can reach too.
+            # A master that listens on 127.0.0.1 also listens on LOCAL_API_HOST, and is listed with that. It
+            # is another loopback address, which pods route to their node.
             hosts = (master.host, "127.0.0.1") if master.host == LOCAL_API_HOST else (master.host,)
             for host in hosts:
                 frontend = NatFrontend(ip_address(host), PROTOCOL_NUMBERS["TCP"], master.port)

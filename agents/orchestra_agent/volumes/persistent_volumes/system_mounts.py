@@ -70,6 +70,7 @@ class SystemMounts:
     """
 
     def __init__(self, spawner_root: str, namespace: str) -> None:
+        # `host_uid` is 0 only for the machine's real root, and not for root in a user namespace.
         if not namespace or user_ids.host_uid() != 0:
             raise VolumeFailure("only an agent that runs as root, with namespaces, mounts NFS and devices")
         self._root = spawner_root

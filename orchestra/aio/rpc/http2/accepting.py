@@ -68,8 +68,8 @@ class Acceptor:
         """
         self.make_http1 = make_http1
         self.make_room = make_room or (lambda: False)
-        # If set, it is offered each connection with its first bytes. It returns True if it has passed the
-        # connection to another process.
+        # A server that runs in several processes sets this. It is offered each connection with its first
+        # bytes, and returns True if it has passed the connection to another of these processes.
         self.divert: Callable[[asyncio.BaseTransport, bytes], bool] | None = None
         # The queue of connections whose TLS handshake has not begun, with the received ClientHello.
         self.new_handshakes: dict[PendingConnection, bytes] = {}
@@ -187,6 +187,7 @@ class Acceptor:
         log.warning(
             "refused a connection",
             peer=peer_of(transport),
+            # For a TLS failure, `advice` adds how to fix it.
             why=causes.advice(why) or why,
             unlogged_before=count,
         )

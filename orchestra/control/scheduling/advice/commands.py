@@ -1,7 +1,8 @@
 """Builds the `orchestra` commands that `orchestra why` suggests for changing a pod's or a workload's spec.
 
-A command is a tuple of arguments, without the program's name. They are the same as kubectl's. The "subject"
-is what the user asks about, and its "source" is the pod or workload as an API object.
+`orchestra why` can explain why a pod is not scheduled. A command is a tuple of arguments, without the
+program's name. They are the same as kubectl's. The "subject" is what the user asks about, and its "source" is
+the pod or workload as an API object.
 """
 
 import json
@@ -63,7 +64,8 @@ def edit_command(subject: SchedulingSubject, changed: "ObjectWithSpec") -> tuple
         if _set_resources_command(source, changed) and not validate_update(changed, source, "resize"):
             return patch_command(source, _without_element_order(patch), "--subresource", "resize")
         return ()
-    # A new template helps only if the workload rolls it out, or creates new Jobs from it.
+    # A new template helps only if the workload replaces its pods with a rolling update (`rolls`), or creates
+    # new Jobs from it.
     if not subject.rolls and kind is not CRON_JOB:
         return ()
     # A strategic merge patch identifies spread constraints by topologyKey, which is not always unique.
@@ -100,12 +102,13 @@ def _set_resources_command(source: "ObjectWithSpec", changed: "ObjectWithSpec") 
         or edited(source, [lambda spec: resources_in(spec)[name].CopyFrom(new[name])]) != changed
     ):
         return ()
-    lowered = (
+    # A Quantity's `string` is its text, such as "500m".
+    changed_requests = (
         f"{key}={each.string}"
         for key, each in new[name].requests.items()
         if old[name].requests.get(key) != each
     )
     # `-c` is needed only with several containers. One entry of `new` is WHOLE_POD.
     container = ("-c", name) if len(new) > 2 else ()
-    requests = f"--requests={','.join(sorted(lowered))}"
+    requests = f"--requests={','.join(sorted(changed_requests))}"
     return ("set", "resources", target_of(source), *container, requests, "-n", source.metadata.namespace)

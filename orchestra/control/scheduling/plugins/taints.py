@@ -24,6 +24,7 @@ class TaintToleration:
 
     def score(self, candidates: Candidates) -> NodesByValue:
         """Scores 100 for no untolerated PreferNoSchedule taint, and 0 for as many as the worst node has."""
+        # `view` is the scheduler's view of the cluster, and `nodes` is the set of nodes to choose from.
         view, shape, nodes, _ = candidates
         # The nodes by their number of untolerated PreferNoSchedule taints. The first argument is the key
         # under which this is cached.
@@ -34,5 +35,7 @@ class TaintToleration:
         if not any(by_count):
             # Every node has the count 0.
             return {}
+        # The highest count among those of these nodes that have room for the pod.
         _, highest = candidates.value_range({count: group & nodes for count, group in by_count.items()})
+        # `map_values` converts the keys from counts to points.
         return map_values(by_count, lambda count: MAX_SCORE - MAX_SCORE * count // highest) if highest else {}

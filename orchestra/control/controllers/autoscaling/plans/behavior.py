@@ -9,7 +9,8 @@ Kubernetes lacks keep brief measurements from adding more pods than a lasting lo
 
 The history has time series, and `numbers_within` returns a series' values of the last so many seconds:
 
-- `highs` and `lows`: the recommendations that may be the highest of a window, or the lowest.
+- `highs` and `lows`: earlier recommendations, of which `highs` keeps only those that can still be the maximum
+  of a stabilization window, and `lows` those that can still be its minimum.
 - `lasting_lows`: like `lows`, without the dips that brief measurements and new pods have caused.
 - `sustained`: like `highs`, for the argument `sustained` of `apply_behavior`.
 - `changes`: the replicas that the autoscaler has added, and as negative numbers those that it has removed.
@@ -81,12 +82,14 @@ def apply_behavior(
         history: its earlier recommendations and changes.
         now_ns: the monotonic time.
         current: the target's current replicas.
-        wanted: the recommendation, which is the highest proposal of any metric.
+        wanted: the recommendation, which is the highest proposal (the replicas that one metric calls for).
         sustained: the replicas that the load needs if the pods with brief measurements count as idle.
         steady: the highest proposal of the metrics that have no brief measurement.
         floor: the fewest replicas that are safe, given that some measurements are missing or outdated.
         may_be_low: whether the measurements may show less than the lasting load.
     """
+    # Without a recent recommendation, the current replicas count as one. So a whole stabilization window
+    # passes before they are reduced.
     history = history.with_initial_recommendation(current, now_ns)
 
     def replicas_ago(seconds: int) -> int:
