@@ -29,15 +29,17 @@ class Tag(NamedTuple):
 def masters_registry(session: Session, up_server: str = "") -> RegistryClient:
     """Returns the masters' registry, reached with the command's server and credentials.
 
-    `up_server` has the addresses of the masters that `orchestra up` has started. They are used instead, and
-    need no credentials.
+    `up_server` has the comma-separated addresses of the masters of a local cluster that `orchestra up` has
+    started. They are used instead, and need no credentials.
     """
     credentials = Credentials() if up_server else session.credentials
+    # `check_address` returns its argument if that is HOST:PORT or unix:PATH, and raises otherwise.
     addresses = [
         check_address(each.strip())
         for each in (up_server or session.settings.server).split(",")
         if each.strip()
     ]
+    # `metadata` returns the request headers for the user's token and for impersonation.
     return RegistryClient(
         [master_endpoint(each, credentials.tls(each), credentials.metadata()) for each in addresses]
     )
@@ -87,6 +89,7 @@ async def remove_all(session: Session, references: Sequence[Reference]) -> list[
                 raise UsageError(f"{each} is an image of {each.host}: those of the masters name no host")
         for each in references:
             try:
+                # `version` is the reference's digest, or else its tag.
                 await registry.delete_manifest(each.repository, each.version)
             except RegistryError as error:
                 absent = f"the masters do not have {each}: see orchestra image ls --masters"

@@ -13,6 +13,8 @@ their layout recurs, they get a template (see `json_templates.py`), which is fil
 
 The fields of an `inline` message appear directly in its parent's JSON. An `always_written` field appears even
 if it is unset. The functions `served_*` give the values that Kubernetes' API server would write.
+`compact` serializes a value as JSON without spaces. A `Schema` describes a message type, and a `Field` one of
+its fields. A field's own `schema` is that of its value if that is a message, and otherwise None.
 """
 
 from collections.abc import Callable
@@ -236,7 +238,8 @@ class _Writer:
         self.top_level_members = (
             self.members_by_template if schema.message_type is meta.ObjectMeta else self.members
         )
-        # By field number: the field's cache, and the text to write if the field is unset.
+        # By field number: the field's cache, and the text to write if the field is unset. `schema.direct` has
+        # the message's own protobuf fields, among which an inline message is a single field.
         self._field_caches = {number: _FieldCache(schema, field) for number, field in schema.direct.items()}
         self._unset = {
             number: text for number, field in schema.direct.items() if (text := _unset_text(field))

@@ -1,7 +1,7 @@
 """The API strategy for Lease: its rules for writes, and how it is printed.
 
 A Lease is a lock with a time limit, used for leader election and for heartbeats. The base class in
-`strategy.py` documents each attribute and hook of a strategy.
+`strategy.py` documents each attribute and hook of a strategy, and that module looks up `STRATEGY`.
 """
 
 from orchestra.objects import names

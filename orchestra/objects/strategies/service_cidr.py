@@ -1,7 +1,7 @@
 """The API strategy for ServiceCIDR: its rules for writes, and how it is printed.
 
 A ServiceCIDR is an address range from which Services get their cluster IPs. The base class in `strategy.py`
-documents each attribute and hook of a strategy.
+documents each attribute and hook of a strategy, and that module looks up `STRATEGY`.
 """
 
 from collections.abc import Callable
@@ -24,8 +24,9 @@ DOCS = {
     "ServiceCIDRSpec": {"": "The range.", "cidrs": "One range, or an IPv4 and an IPv6 range."},
 }
 # The default ServiceCIDR, whose name is `ranges.KUBERNETES`, holds the cluster's other network settings in
-# these annotations. Each has a parser that raises ValueError. POD_CIDR_LIMITS are the ranges within which a
-# full pod range may grow, and POOL is the address pool for LoadBalancer Services.
+# these annotations. Each has a parser that raises ValueError. POD_CIDRS are the ranges of pod addresses, and
+# POD_CIDR_LIMITS the wider ranges within which those may grow when they are used up. POOL is the address pool
+# for LoadBalancer Services. `ranges.split` splits a comma-separated list.
 _ANNOTATIONS: dict[str, Callable[[str], object]] = {
     ranges.POD_CIDRS: lambda text: ranges.parse_pod_cidrs(ranges.split(text)),
     ranges.POD_CIDR_LIMITS: lambda text: (
@@ -44,6 +45,7 @@ class ServiceCIDRStrategy(Strategy[networking.ServiceCIDR]):
     recreated.
     """
 
+    # A write of the status subresource changes no metadata.
     metadata_writable_via_status = ()
     has_generation = False
     columns = ("NAME", "CIDRS", "AGE")

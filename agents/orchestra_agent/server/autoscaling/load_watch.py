@@ -1,12 +1,14 @@
 """Turns samples of containers' CPU and memory counters into load reports for HorizontalPodAutoscalers.
 
-The leading master (the leader) sends the list of pods that autoscalers target, the *followed* pods.
-`reporter.py` samples them twice a second, and passes the samples to `LoadWatch`, which does no I/O.
+The leader (the master that runs the controllers) sends the list of pods that autoscalers target, the
+*followed* pods. `reporter.py` samples them twice a second, and passes the samples to `LoadWatch`, which does
+no I/O.
 
 CPU usage is reported as the mean over a *window* of time. Normally the leader queries it every 15 s, and the
 window is the time since the last report. The node reports without a query when a pod is first measured, when
-it can no longer be measured, and when its load has *risen sharply* (see `spikes.py`). docs/pod-loads.md has
-more.
+it can no longer be measured, and when its load has *risen sharply*. A `SpikeDetector` finds such a rise: for
+several samples in a row, the load exceeds both the last reported value and the container's recent peaks.
+docs/pod-loads.md has more.
 """
 
 from collections import deque
@@ -75,7 +77,7 @@ class _ContainerHistory:
         self.counts_from_ns = now_ns + WARM_UP_NS - min(max(sample.age_ns, 0), WARM_UP_NS)
         self.cpu = SpikeDetector(_CPU_FLOOR_MILLIS)
         self.memory = SpikeDetector(_MEMORY_FLOOR_KIB)
-        # It keeps as many samples as the longest rise that the detector looks for.
+        # RISE_SPANS are the lengths of rises, in samples, that the detector looks for. Keep the longest.
         self.cpu_points = deque([_CpuPoint(now_ns, 0)], maxlen=RISE_SPANS[-1])
         # The start of the next report's window, and the start of the last report's window.
         self.next_window_start = self.last_window_start = self.cpu_points[0]

@@ -8,9 +8,14 @@ Rules for specific kinds are in their strategies and in the admission plugins. W
 ("reviewers") run after the plugins. Admission reads other objects from caches, and records their revisions as
 the request's preconditions, which the transaction checks.
 
-Steps on large objects run in a thread, so that they do not block the event loop. A "value" in this module is
-one field or list item of an object; the number of values is limited because it determines the cost of a
-write.
+Steps on large objects run in a thread, so that they do not block the event loop. Between them, `yield_if_due`
+lets other tasks run if the time that one iteration of the loop may spend on API responses is used up. A
+"value" in this module is one field or list item of an object; the number of values is limited because it
+determines the cost of a write.
+
+`GuardedStore` is the etcd-like key-value store, and its `holds` tells whether comparisons are still true.
+`DefinedKinds` is the cache of the CustomResourceDefinitions. A "pending" write is one that is not committed
+yet. `WritePipeline` tracks those, so that the next patch of the same object need not wait for the commit.
 
 In a request, `obj` is the desired object and `old` the stored one, which is None for a create. `existing` is
 `old` where that cannot be None. A "preadmitted" request copies an admitted object, and only needs its commit.
@@ -114,7 +119,8 @@ class FieldManagers:
     def record(self, request: WriteRequest) -> None:
         """Computes the compressed ("packed") managedFields, after defaulting and before mutating admission.
 
-        A server-side apply has computed them already. Deletes, bindings and allocations do not change them.
+        A server-side apply has computed them already. Deletes, pod bindings and allocations (such as of a
+        Node's pod CIDR) do not change them, and neither does a write with the option `keeps_managers`.
         """
         write_options = request.write_options
         if write_options.keeps_managers:
@@ -122,6 +128,7 @@ class FieldManagers:
         elif request.packed_managed_fields is None and isinstance(request, _CHANGES_MANAGED_FIELDS):
             if request.subresource == "status" and not write_options.manager:
                 # A fast path for the most common write: a status update by one of Orchestra's controllers.
+                # The result is the unchanged old pack, or None if a manager owns a part of the status.
                 request.packed_managed_fields = recording.pack_kept_by_internal_status_write(request.existing)
                 if request.packed_managed_fields is not None:
                     return
@@ -132,10 +139,12 @@ class FieldManagers:
         """Returns the context for recording a write: its field manager, API version, subresource and time."""
         return WriteScope(
             write_options.manager,
+            # `view` is the API version in which a patch or an apply is written. None means the stored one.
             write_options.view or self.form_in_version(kind, kind.api_version) or Resource(kind),
             subresource,
             self._clock.wall_ns() // NS_PER_SECOND,
             lambda api_version: self.form_in_version(kind, api_version),
+            # A write to another subresource ignores the metadata, unless it comes through the REST API.
             writes_metadata=write_options.strict or subresource in ("", "scale"),
         )
 
@@ -145,6 +154,7 @@ class FieldManagers:
             return defined.versions.get(api_version)
         group, _, version = api_version.rpartition("/")
         found = self._kinds.find(group, version, kind.plural)
+        # `found.stored` is the kind that this Resource serves.
         return found if found is not None and found.stored is kind else None
 
 
@@ -217,6 +227,7 @@ class WriteChain:
                 raise
             written = WriteConflict(kv)
         if isinstance(written, WriteConflict):
+            # Drop the cached objects that admission has read, so that the retry reads them again.
             self._lookups.forget(request)
             if written.kv == kv:
                 # The object itself is unchanged, so a precondition has failed. Refresh the other caches too.
@@ -259,6 +270,7 @@ class WriteChain:
         now = self._clock.wall_ns()
         if request.is_mutated and not is_large:
             is_large = request.is_large
+        # `prepare` turns `request.obj` into the object to store, and returns whether the write changes it.
         prepare = partial(request.prepare, now)
         if is_large:
             is_changed = await run_pure_for_kind(request.kind, is_large, prepare)
@@ -292,6 +304,7 @@ class WriteChain:
             request.is_reviewed = True
         if is_large:
             await yield_if_due(for_response=True)
+        # Kubernetes raises some errors only after admission, such as for a create with a resourceVersion.
         if (error := request.storage_error()) is not None:
             if not await self._store.holds(request.precondition_comparisons):
                 raise PreconditionsOutdated
@@ -465,6 +478,7 @@ def _keep_hidden_annotations(request: WriteRequest) -> None:
 
 
 async def _mutate_again(plugins: Sequence[Plugin[Any]], request: WriteRequest) -> None:
+    """Repeats the plugins' mutations after a webhook has patched the object."""
     for plugin in plugins:
         await plugin.mutate_again(request)
 
@@ -487,6 +501,7 @@ def check_size_limits(request: WriteRequest) -> None:
     # Imported here, because few clusters have a large object.
     from orchestra.objects.validation.size_limits import exceeded_size
 
+    # The result is a size limit that the write exceeds, which allows at most `most` of some `unit`.
     if (size := exceeded_size(new, old)) is not None:
         raise TooLarge(f"Request entity too large: {subject} has more than {size.most} {size.unit}")
 
