@@ -1,10 +1,11 @@
 """Tracks the disk space on each node, so that the scheduler places pods where their new volumes fit.
 
-A "claim" is a PersistentVolumeClaim. Orchestra's built-in provisioner creates each volume in a "folder" on
-the pod's node: VOLUMES_FOLDER in the agent's data directory, or a directory that the StorageClass names. Each
-folder is treated as a disk of its own. A class has one of three space rules: "measured" (a claim must fit
-into the free space), "reserved" (the declared sizes of all volumes must also fit on the disk), or
-"unchecked". For CSI drivers, the tracker uses their CSIStorageCapacity objects instead.
+A "claim" is a PersistentVolumeClaim, and the "agent" is a node's kubelet. Orchestra's built-in provisioner
+creates each volume in a "folder" on the pod's node: VOLUMES_FOLDER in the agent's data directory, or a
+directory that the StorageClass names. Each folder is treated as a disk of its own. A class has one of three
+space rules: "measured" (a claim must fit into the free space), "reserved" (the declared sizes of all volumes
+must also fit on the disk), or "unchecked". For CSI drivers, the tracker uses their CSIStorageCapacity objects
+instead.
 
 The tracker keeps totals for each disk, so that checking a node does not iterate over volumes. The agents
 measure and report the free space. Those measurements stay in memory, because they change all the time.
@@ -77,7 +78,8 @@ class CapacityTracker:
     def __init__(self, objects: Iterable[ApiObject] = (), on_room: Callable[[], None] = lambda: None) -> None:
         self._on_room = on_room
         self._classes: dict[str, _ClassSettings] = {}
-        # (node, folder) -> class name -> the declared bytes of the volumes there, including copies.
+        # (node, folder) -> class name -> the declared bytes of the volumes there. This includes the copies
+        # that the node keeps of other nodes' volumes, as for a failover.
         self._volume_bytes: dict[tuple[str, str], Counter[str]] = {}
         # A claim's uid -> the number of volumes whose claimRef has that uid.
         self._claims_with_volumes: Counter[str] = Counter()
@@ -279,7 +281,7 @@ class CapacityTracker:
 
 
 def _claim_id(claim: storage.PersistentVolumeClaim) -> str:
-    """Returns a claim's uid, or its name if the claim has not been created and so has no uid."""
+    """Returns a claim's uid, or `namespace/name` if the claim has not been created and so has no uid."""
     return claim.metadata.uid or name_of(claim)
 
 

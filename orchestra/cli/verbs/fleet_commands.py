@@ -3,11 +3,12 @@
 A "fleet" is a set of hosts on which Orchestra manages a cluster over SSH. Each host has the role "master"
 (control plane), "agent" (node), or both, and a "release" is one build of Orchestra. The user's computer
 stores each fleet's host list, as a `SavedFleet`: `known` are its stored hosts, and `given` those of the
-command line.
+command line or of an "inventory", a file that describes the hosts and is passed with -f.
 
 Each command opens a `FleetOperation`, whose `remotes` are all hosts. When a step fails on a host, the error
 is recorded in the host's `failure`, and the command continues with the other, `working` hosts. It reports the
-failed hosts at its end. The steps themselves are in `hosts/fleet`.
+failed hosts at its end. The steps themselves are in `hosts/fleet`. A host's `installed` describes Orchestra's
+installation there. `connect_to_fleet` also locks the fleet against other changes, unless `changes` is false.
 """
 
 import shlex
@@ -83,8 +84,10 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
     `masters` is the wanted number of masters, or 0 for the default.
     """
     options = session.options
+    # A new fleet must not overwrite a context (as in a kubeconfig) of the same name for another cluster.
     saved.check_context_is_free()
     async with (
+        # This fetches and verifies the backup of --restore. It yields None without that flag.
         backup_to_restore(session) as restore,
         connect_to_fleet(session, saved, changes=not options.dry_run) as fleet,
     ):
@@ -95,6 +98,7 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
         inventory_hosts = {*map(target_and_port, saved.given)} if options.filename else set()
         # --settle is how long a restarted host must stay healthy before the next one is changed.
         launch = Launch(fleet, bundles, RollingChanges(fleet, options.settle), restore, inventory_hosts)
+        # Check that the hosts are suitable. --fix also corrects the problems that can be corrected.
         await launch.check(masters, fix=options.fix and not options.dry_run)
         if options.dry_run:
             await launch.describe()
@@ -137,6 +141,7 @@ async def _warn_of_unlisted_machines(fleet: FleetOperation) -> None:
 async def _inspect_hosts(fleet: FleetOperation) -> None:
     await fleet.inspect()
     for each in fleet.working:
+        # `has_moved` means that the host no longer has the address that its master advertises.
         if each.has_moved:
             each.show_note(
                 f"its address is no longer {each.installed.address}: `orchestra fleet up` fixes that"
@@ -211,6 +216,7 @@ async def upgrade(session: Session) -> int:
                 f"it runs {remote.installed.release}, and this computer the older {release}: upgrade this "
                 "computer, or name the older release with --to"
             )
+        # A node needs HAProxy to serve Ingresses and Gateways.
         await ensure_haproxy(bundles, remote, dry_run=options.dry_run)
         if remote.installed.release == release and not remote.installed.fallback:
             remote.show_step(f"runs {release} already")
@@ -298,6 +304,7 @@ async def reset(session: Session) -> int:
         if saved.known:
             saved.save([each.host for each in fleet.remotes if each.failure])
     if saved.known and saved.name not in load_config().contexts:
+        # The cluster is gone, so its entries are removed from the kubeconfig files too.
         remove_entries(KnownCluster((), saved.name), session.warn)
     return _check_no_host_failed(fleet.remotes)
 

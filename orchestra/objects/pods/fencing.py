@@ -1,5 +1,8 @@
 """Fencing: keeps a pod that must never run twice from being replaced while it may still be running.
 
+The agent is a node's kubelet, and the master is the control plane server to which it is connected. A lease is
+the agent's time-limited permission to run such pods.
+
 The StatefulSet controller gives its pods the annotation AT_MOST_ONE, which has one of three values:
 
 - "true": the pod runs only while its node's agent holds a lease, which each heartbeat that the master

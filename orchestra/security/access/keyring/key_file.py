@@ -1,8 +1,8 @@
 """Reads and writes a master's key file, which holds its private key and the cluster's secret keys.
 
-The file is a SHA-256 digest followed by a `MasterKeys` message. A backup's key file has the same format. A
-data directory without a key file belongs to an open cluster, which enforces no access control. All functions
-do blocking I/O.
+A master is a control plane server. Its key file is a SHA-256 digest followed by a `MasterKeys` message. A
+backup's key file has the same format. A data directory without a key file belongs to an open cluster, which
+enforces no access control. All functions do blocking I/O.
 """
 
 import hashlib
@@ -40,6 +40,7 @@ def load_keys(path: Path, remedy: str = _JOIN_AGAIN) -> pb.MasterKeys | None:
 def save_keys(path: Path, keys: pb.MasterKeys) -> None:
     """Writes the file atomically, readable only by its owner. Raises: OrchestraError."""
     body = keys.SerializeToString()
+    # `replace_file` works through a disk interface, of which `SystemDisk` is the real file system.
     disk = SystemDisk()
     try:
         disk.make_directory(path.parent)

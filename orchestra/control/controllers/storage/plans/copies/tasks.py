@@ -14,8 +14,18 @@ During the last two stages the volume is *on hold*, so that no pod starts with i
 is a task too, and ends when it is admitted. A *chore* (`Cleanup`) is clean-up that a node does later.
 
 The *replica* is a periodic copy of the volume on another node. Volumes that share a pod move together, which
-`move_groups` coordinates. A `Write` step stores the changed record, and a `RunJob` step sends commands to the
-nodes' agents.
+`move_groups` coordinates. A `Write` step stores the changed record, a `RunJob` step sends commands to the
+nodes' agents (their kubelets), and a `Wait` step lasts until a given time or until something changes.
+
+`observed` is what the controller knows about the volume and the cluster. `observed.node` has the volume's
+data now, and `task.node` is the node on which the task's result will be. `task.name` names the snapshot that
+is taken, restored or removed. `record.title` names a task for messages, as in "move to n2".
+
+A volume's directory on a node has subfolders: DATA_FOLDER with the live data, COPY_FOLDER with the last
+complete copy of it (such as the replica), and those of the snapshots. A `Copy` is the record's entry for a
+snapshot or the replica: its name, node, folder and time. `observed.new_snapshot` only builds such an entry.
+A chore has a node, a description of the data, the folders to `remove`, and optionally the `Copy` as which the
+node should `keep` its outdated data.
 """
 
 from dataclasses import replace
@@ -55,6 +65,7 @@ def plan(observed: VolumeObserved) -> CopyStep:
     copies = observed.copies()
     task = copies.task
     if task is None:
+        # If a volume that shares a pod with this one is being moved, this one gets a move too.
         joined = move_groups.task_to_join(observed)
         return Write(replace(copies, task=joined)) if joined else Wait()
     if task.stage == record.ASKED:
@@ -83,6 +94,7 @@ def plan(observed: VolumeObserved) -> CopyStep:
 
 
 def _job(task: Task) -> str:
+    """Returns the key under which `observed.failures` has the consecutive failures of the task's commands."""
     return f"task/{task.id}"
 
 
@@ -138,7 +150,8 @@ def _why_rejected(observed: VolumeObserved, copies: Copies, task: Task) -> str:
         return f'there is no snapshot "{task.name}" (the volume has {known})'
     if task.verb == record.REMOVE:
         return ""
-    # The annotation PROVIDED is set once the volume's node has created its directory.
+    # The annotation HOLD has the reason why the volume is on hold. The annotation PROVIDED is set once the
+    # volume's node has created its directory.
     if HOLD in annotations or PROVIDED not in annotations:
         return f"the volume is on hold: {annotations.get(HOLD, 'its node has not made it yet')}"
     if task.verb != record.MOVE and len(copies.snapshots) >= record.SNAPSHOTS_MAX:
@@ -160,6 +173,7 @@ def _why_node_unsuitable(observed: VolumeObserved, task: Task) -> str:
     node = next((each for each in observed.nodes() if each.metadata.name == task.node), None)
     if node is None:
         return f'there is no node "{task.node}"'
+    # `why_unfit` tells why the volume's pods could not follow it to the node.
     why = observed.why_unfit(node) if task.verb != record.SNAPSHOT and task.node != observed.node else ""
     return f'node "{task.node}" {why}' if why else ""
 
@@ -210,11 +224,13 @@ def _advance(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
         commands = observed.command(
             task.node, CopyCommand.INSTALL, task=task.id, source=_incoming_folder(task), target=folder
         )
+        # `run_or_wait` returns a Wait instead if a node is disconnected, or the job's back-off is not over.
         return observed.run_or_wait(
             RunJob(_job(task), [commands], partial(_record_install, observed, copies, task))
         )
     if task.ready == task.stage:
-        # This stage is done, but the other volumes that move with this one may not be as far.
+        # `ready` names a stage whose copying is done. The other volumes that move with this one may not be as
+        # far.
         return Wait() if move_groups.is_ahead(observed, task) else _next_stage(observed, copies, task)
     if task.stage == record.STOPPING:
         # Wait for the pods that used the volume when the hold began. Newer pods cannot start during the hold,
@@ -260,6 +276,7 @@ def _record_copy(observed: VolumeObserved, copies: Copies, task: Task, result: C
         snapshot = observed.new_snapshot(task.name, task.node, task.id)
         copies.snapshots.append(replace(snapshot, size=result.size, checksum=result.checksum))
         return _succeed(copies, task, "SnapshotTaken", f"has snapshot {task.name} on node {task.node}")
+    # The followers are the volumes that have to move with this one, and are not on the task's node yet.
     if followers := move_groups.followers(observed, task):
         task.summary += f"; together with {', '.join(each.claim for each in followers)}"
         task.ready = task.stage
@@ -311,6 +328,7 @@ def _record_install(observed: VolumeObserved, copies: Copies, task: Task, result
         copies.snapshots.append(aside)
         task.summary += f"; the data that was there is snapshot {aside.name}"
     if task.verb == record.RESTORE and task.node == observed.node:
+        # `new_data` records in the volume that its data has been replaced.
         return replace(
             _succeed(copies, task, "VolumeRestored", f"is restored from {task.name}"), new_data=True
         )
@@ -318,7 +336,8 @@ def _record_install(observed: VolumeObserved, copies: Copies, task: Task, result
     if task.verb != record.MOVE:
         chore.keep = observed.new_snapshot(f"before-{task.verb}-{task.id}", observed.node, task.id)
     elif record.COPY_SECONDS in observed.parameters and not copies.replica and not copies.replica_node:
-        # The old data of a moved, replicated volume becomes its replica.
+        # The old data of a moved, replicated volume becomes its replica. The StorageClass of a replicated
+        # volume has the parameter COPY_SECONDS, the interval between copies.
         chore.keep = Copy(REPLICA, observed.node, COPY_FOLDER, observed.wall_seconds)
         copies.replica_node = observed.node
     else:
