@@ -1,7 +1,8 @@
 """The Streams gRPC service: exec, attach, port-forward and node logs.
 
 This module authorizes a stream and takes it through admission. `PodStreams` then connects the caller with the
-agent on the node, through the leading master if this master is not the leader.
+node's agent (its kubelet). Agents are connected only to the leading master, the one that runs the
+controllers, so any other master forwards the stream to that one.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -27,9 +28,11 @@ class StreamsService:
         self._objects = objects
         self._pod_streams = pod_streams
 
+    # The decorator makes the requests arrive as undecoded bytes, so that they can be forwarded.
     @with_encoded_requests
     async def Open(self, requests: AsyncIterator[bytes], context: Context) -> AsyncGenerator[bytes, None]:
         request = _request_in(await anext(requests, b""))
+        # CALLER is the client of this call. It must have the permission that `right_to_open` returns.
         await CALLER.get().require(right_to_open(request))
         # `review_stream` runs admission. If another master has forwarded the stream, that master has done so
         # already. `actor` is the authenticated user before impersonation, which for a master is a superuser.
@@ -46,7 +49,8 @@ def _request_in(message: bytes) -> streams.StreamRequest:
         first = streams.StreamInput.FromString(message)
     except DecodeError:
         raise BadRequest("the first message is not a StreamInput") from None
-    # The oneof is named `what`. Its case `use` only keeps a Service from being scaled to zero.
+    # The oneof is named `what`. Its case `use` connects to no pod: it scales up the workloads of a Service
+    # if they are scaled to zero, and keeps them running until the call ends.
     if not first.HasField("open") or first.open.WhichOneof("what") is None:
         raise BadRequest("the first message has to say what to open: exec, attach, port, use or node_log")
     return first.open

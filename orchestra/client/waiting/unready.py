@@ -140,11 +140,13 @@ async def _pods(client: "Client", obj: "WorkloadObject | core.Pod") -> Sequence[
     pods = await pods_of(client, obj)
     if kind_of(obj) is JOB:
         return [pod for pod in pods if pod.status.phase != "Succeeded"]
+    # A kind's `message` is the protobuf class of its objects.
     if not isinstance(obj, DEPLOYMENT.message):
         return pods
     sets = await client.list(
         REPLICA_SET, obj.metadata.namespace, labels=str(selector_from(obj.spec.selector))
     )
+    # The ReplicaSet that has the Deployment's current pod template.
     newest = current_replica_set(obj, sets.items)
     if newest is None:
         return []

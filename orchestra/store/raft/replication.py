@@ -1,8 +1,20 @@
 """Raft's log replication: the leader sends entries and advances the commit index, and followers append them.
 
 `RaftCore` passes messages to the `handle_*` functions, and `output.py` calls `send_entries`. Nothing is sent
-here: messages are queued in `state.outbox`. `progress.py` explains what the leader tracks for each follower.
-In a message, `frm` is the sender's id, and `state.node` is this member's id.
+here: messages are queued in `state.outbox`. In a message, `frm` is the sender's id, and `state.node` is this
+member's id. `log.durable` is the index of the last entry on disk. A follower's `state.received` is that of
+the last entry that is known to match the leader's log, even if it is only in memory.
+
+The leader has a `Progress` for each follower, like etcd's tracker.Progress:
+
+- `match` and `next` are the paper's matchIndex and nextIndex.
+- In state PROBE the last common entry is unknown, so one append message (a probe) is sent at a time. In
+  REPLICATE entries are sent without waiting, and the unanswered messages are "inflight". In SNAPSHOT the
+  follower needs entries that were compacted, and gets a snapshot instead.
+- `must_send` asks for an append message even without new entries, to learn what the follower has.
+- `commit_sent` is the commit index that the follower can learn from the last append message.
+- `recent_active` is set by each response, and reset once per election timeout. `is_active` is true if the
+  follower has responded in this period or the one before.
 
 Sources: the Raft paper, §5.3 and §5.4.2; Ongaro's thesis, §10.2 (pipelining).
 """
@@ -20,7 +32,8 @@ from orchestra.store.raft.state import RaftState
 def handle_append(state: RaftState, message: AppendRequest) -> None:
     """Appends the leader's entries if this log has the entry before them, replacing any that conflict."""
     if state.pending_snapshot is not None or state.unwritten_bytes > state.settings.unwritten_bytes_max:
-        # The disk is behind. The leader will send these entries again.
+        # The disk is behind: a received snapshot is not installed yet, or too many entries wait to be
+        # written. The leader will send these entries again.
         return
     log = state.log
     prev_index = message.prev_index
@@ -29,6 +42,7 @@ def handle_append(state: RaftState, message: AppendRequest) -> None:
         _accept(state, message, log.commit)
         return
     if log.term_at(prev_index) != message.prev_term:
+        # The hint for the leader is the last entry that both logs can have in common.
         index, term = log.find_conflict_by_term(prev_index, message.prev_term)
         state.outbox.append(
             AppendResponse(
@@ -171,6 +185,7 @@ def commit_through(state: RaftState, index: int) -> None:
     old_commit = log.commit
     if log.commit_to(index):
         state.uncommitted_bytes -= size_of(log.slice(old_commit + 1, UNLIMITED_BYTES, index))
+        # If this commits the joint configuration C_old,new, append C_new (paper §6).
         leave_joint_if_committed(state)
 
 
@@ -219,6 +234,7 @@ def _send_append(state: RaftState, node: int, progress: Progress, *, empty: bool
         # `snapshot_after_tick` delays the next attempt after a snapshot has failed.
         if progress.is_active and state.now_tick >= progress.snapshot_after_tick:
             progress.become_snapshot()
+            # The code that runs Raft reads this list, and provides a snapshot for each of these followers.
             state.snapshots_wanted.append(node)
         return False
     entries = [] if empty else log.slice(progress.next, state.settings.append_bytes_max)

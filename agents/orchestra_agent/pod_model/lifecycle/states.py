@@ -1,7 +1,8 @@
 """The state of a pod and its containers on their node.
 
 The state machines in `machine.py` and `container_machine.py` write it, except for the fields about resizing
-and the network, which the pod's worker (`pods/worker.py`) writes. The rest of the node agent only reads it.
+and the network. Those are written by the pod's worker (`pods/worker.py`), the task that carries out the
+machines' instructions. The rest of the node agent only reads the state.
 
 `checkpoint.py` stores every attribute, so that a restarted agent can continue. Renaming an attribute needs an
 entry in its table of keys, and the enums' class names and values must not change.
@@ -128,7 +129,7 @@ class ContainerState:
         self.message = ""
         # Whether the last attempt to start failed before anything ran, for lack of an image or configuration.
         self.start_blocked = False
-        # The `state.waiting.reason` while `start_blocked` is true.
+        # The `state.waiting.reason` while `start_blocked` is true. The default is CreateContainerConfigError.
         self.reason = CONFIG_ERROR
         # The delay after the last failed image pull. It is 0 if the last pull has succeeded.
         self.pull_backoff_ns = 0
@@ -215,7 +216,7 @@ class PodState:
         self.grace_ends_ns = 0
         # (reason, message) if the pod as a whole has failed, as by its deadline, an eviction or a rejection.
         self.failure: tuple[str, str] | None = None
-        # Why the sandbox cannot be opened yet, or "".
+        # Why the sandbox cannot be created yet, or "".
         self.sandbox_error = ""
         # When a pod in stage RESTARTING may start its containers again.
         self.restart_at_ns = 0

@@ -2,6 +2,9 @@
 
 `ServerConnection` passes a stream's events to the stream's `owner`, which is normally the running call. The
 two classes here are owners too, and have the same four event methods.
+
+`Sender` writes the connection's frames. Its `consumed` reopens a stream's flow-control window, and its
+`reset_when_sent` resets a stream once the queued response has been sent.
 """
 
 from typing import Final
@@ -66,6 +69,7 @@ class RejectedRequest:
         if data:
             self._sender.consumed(self._stream, len(data))
         if ended:
+            # The HTTP error response: its encoded header block and its body.
             block, body = self._rejection
             self._sender.send_headers(self._stream, block, end=not body)
             if body:

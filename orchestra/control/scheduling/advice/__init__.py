@@ -1,17 +1,18 @@
 """Explains the scheduler's decisions, and finds small changes that let a pod run. It does no I/O.
 
-This is the core of `orchestra why` and of the dashboard's advice. `orchestra.control.why` reads the cluster
-and calls it. Start with `explanation`.
+This is the core of the command `orchestra why`, which tells a user why a pod is not scheduled, and of the web
+dashboard's advice. A change is one that the user could make, such as lowering the pod's resource requests.
+`orchestra.control.why` reads the cluster and calls this package. Start with `explanation`.
 
     explanation               the whole explanation for a pod or a workload
     search                    tries changes in a simulation, and keeps the smallest ones that help
     changes, request_sizing   propose changes that might make a node accept the pod
     commands                  builds the commands that make such changes
     simulation                places a workload's pods one after the other, as the scheduler would
-    reasons                   describes why a node rejects a pod, with amounts and names
+    reasons                   describes why a node rejects a pod, with resource amounts and names
     subject                   the pod or workload that the user asks about
     model                     a copy of the cluster on which changes can be tried and undone
-    formatting                amounts and lists of names as text
+    formatting                resource amounts and lists of names as text
 
 The scheduler's own filters decide every answer. This package only describes why they reject a node.
 """

@@ -2,10 +2,17 @@
 
 The first half of a start is the same for nearly every container: a PID namespace, a mount namespace, /proc,
 /sys and masked files. The preforked process does that, then waits for its configuration from its parent, the
-spawner. A container that needs something else, or comes too soon, is forked in the ordinary way.
+spawner, which is the node's container runtime. A container that needs something else, or comes too soon, is
+forked in the ordinary way.
 
-There are two kinds: an image's program is PID 1 of its namespace, and any other program has a pause process
-as PID 1. One process of each kind that the node uses is kept ready, or a batch while many pods start.
+There are two kinds. The program of a container that runs from an image is PID 1 of its namespace. A container
+that runs on the node's own files instead has a pause process as PID 1. One process of each kind that the node
+uses is kept ready, or a batch while many pods start.
+
+`NodeRootfs` has the parts that the root file systems of all containers share, and `PodRootfs` those of one
+pod, such as its /etc/hosts. `child.begin` takes the first half of a start. `child.run` takes the rest and
+executes the container's program, or writes the failure to `status_fd`. `take_page_faults` triggers the
+copy-on-write faults that follow a fork at once, so that they do not delay a start later.
 """
 
 from __future__ import annotations
@@ -27,6 +34,7 @@ from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.linux.code_pages import take_page_faults
 from orchestra_agent.runtime.spawner.linux.descriptors import close_all, close_others
 
+# This replaces `typing.TYPE_CHECKING`, to save the import of `typing`.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.config import ProcessConfig

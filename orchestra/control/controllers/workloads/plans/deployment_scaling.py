@@ -1,8 +1,12 @@
 """How many pods each ReplicaSet of a Deployment may have: maxSurge, maxUnavailable and proportional scaling.
 
-The Deployment controller's plan (`deployments.py`) calls these functions. They change only the `size` and the
-annotations of *drafts*, which are working copies of ReplicaSets. The *new* ReplicaSet has the Deployment's
-current template, and all others are *old*. A ReplicaSet is *active* if its size is above 0.
+`deployments.py`, which decides the Deployment controller's next writes (its *plan*), calls these functions.
+They change only the `size` and the annotations of *drafts*, which are working copies of ReplicaSets. The
+*new* ReplicaSet has the Deployment's current template, and all others are *old*. A ReplicaSet is *active* if
+its size is above 0. `wanted_replicas` returns an object's spec.replicas.
+
+`annotate_sizes` records two numbers in a ReplicaSet's annotations when it is scaled: the Deployment's
+spec.replicas as DESIRED_REPLICAS, and that plus maxSurge as MAX_REPLICAS. `annotated_number` reads one.
 
 A ReplicaSet's available pods are counted only up to its size, because its status may still include pods that
 an earlier step has scaled away.
