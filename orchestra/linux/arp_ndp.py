@@ -1,7 +1,8 @@
 """Encodes and decodes ARP and NDP messages as payloads of Ethernet frames. This module does no I/O.
 
-Agents use it to announce LoadBalancer addresses, and masters to announce their virtual IP. All addresses are
-packed bytes: 4 for IPv4, which uses ARP, 16 for IPv6, which uses NDP, and 6 for a MAC address.
+Nodes use it to announce LoadBalancer addresses, and the control plane's servers to announce the virtual IP
+that they share. All addresses are packed bytes: 4 for IPv4, which uses ARP, 16 for IPv6, which uses NDP, and
+6 for a MAC address.
 
 The byte offsets in the code are those of these formats:
 

@@ -1,9 +1,12 @@
 """Pushes and finds container images, for `orchestra push`, `up --watch`, `image save` and `image load`.
 
 Images are pushed to the registry that is built into the masters (control plane servers). A reference to an
-image there has no host. A `Recipe` describes how to build an image, and a `BuildWorkspace` is the scratch
-space of one command, which also prints its progress. This module imports aiohttp, which is slow, so import it
-lazily.
+image there has no host. An `ImageTree` is an image's manifest with its blobs, or an index with its images. A
+`Recipe` describes how to build an image, and a `BuildWorkspace` is the scratch space of one command, which
+also prints its progress. The `Session` has the command's API client, the values of its flags (`options`), and
+the arguments after `--` (`trailing_arguments`), which become the image's command.
+
+This module imports aiohttp, which is slow, so import it lazily.
 """
 
 import os
@@ -71,8 +74,10 @@ def nodes_of(objects: Sequence["core.Node"]) -> list[TargetNode]:
     found = []
     for each in objects:
         node_labels = each.metadata.labels
+        # The label has the Arm version, such as v7, and exists only on 32-bit Arm nodes.
         name = f"{each.status.nodeInfo.architecture}/{node_labels.get(labels.VARIANT, '')}"
         if parts := re.fullmatch(r"([a-z0-9]+)/(v\d)?", name):
+            # The node's platform, and the versions of its Python and its C library.
             target = NodeTarget.from_labels(Platform("linux", *parts.groups("")).normalized(), node_labels)
             # Whether the node's runtime isolates containers in Linux namespaces.
             has_namespaces = node_labels.get(RUNTIME_LABEL, NAMESPACES) == NAMESPACES
@@ -100,6 +105,7 @@ class RegistryAccess:
         try:
             return TargetCluster(nodes_of((await (self._client or self.session.client).list(NODE)).items))
         except Forbidden:
+            # `why_none` is for messages that explain why no nodes are known.
             return TargetCluster(why_none="you may not list the cluster's nodes")
 
     def _builder(self, source: Path) -> str:
@@ -107,6 +113,8 @@ class RegistryAccess:
 
         $ORCHESTRA_BUILDER applies to all folders, so a builder named there is ignored for a folder without a
         Dockerfile, and with flags that ask for a build without one.
+
+        BUILDER is the flag --builder. Its value NO_BUILDER means that a Dockerfile is ignored.
         """
         options = self.session.options
         name = os.environ.get("ORCHESTRA_BUILDER") or "auto"
@@ -132,6 +140,7 @@ class RegistryAccess:
         recipe = recipe._replace(builder=self._builder(source), find_cluster=self.cluster)
         if not options.base:
             return recipe
+        # Without --platform, the base image is needed for the platforms of the cluster's nodes.
         wanted = platforms or platforms_for((await self.cluster()).nodes, ())
         name, base = await self.find(parse_reference(options.base), wanted, may_lack=not platforms)
         return recipe._replace(base=base, base_is_from_masters=not name.host)
@@ -155,6 +164,9 @@ class RegistryAccess:
 
         Returns its name, which has no host if the masters have the image, and the image. With `may_lack`, the
         image only has to exist for one of the platforms.
+
+        A reference's `version` is its digest or else its tag. `qualified` turns nginx:1 into
+        docker.io/library/nginx:1.
         """
         from orchestra.images.distribution.helpers import saved_logins
         from orchestra.images.distribution.registries import load_registries
@@ -166,7 +178,8 @@ class RegistryAccess:
                     self.masters, name.repository, name.version, platforms, self.workspace, may_lack=may_lack
                 )
             except RegistryError as error:
-                # An error without an HTTP status means that the registry has not answered.
+                # An error without an HTTP status means that the registry has not answered. That is tolerated
+                # if the user has configured no server, so that only the default local address was tried.
                 if not error.status and not self.session.settings.is_server_configured:
                     self.workspace.report(
                         f"no master answers on this machine: looking for {name.qualified()}"
@@ -176,6 +189,8 @@ class RegistryAccess:
                 errors.append(str(error))
         # The places to try are the configured mirrors, and then the image's own registry.
         for each in load_registries(registries_file(self.session)).places(name.qualified()):
+            # These come from Docker's credential helpers and config.json. The place's configured login is
+            # tried before them.
             saved = await saved_logins(each.host, each.repository, errors.append)
             logins = filter(None, (each.endpoints[0].login, *saved))
             # Try each login, and then anonymous access, for as long as the registry refuses them.

@@ -1,7 +1,7 @@
 """Reads and watches the workload of an evicted pod, to see when the pod has been replaced.
 
-`orchestra drain` and `orchestra rebalance` use it. A `Workload` is a snapshot of a controller, such as a
-ReplicaSet, and its pods.
+`orchestra drain` uses it, and so does `orchestra rebalance`, which evicts pods that would now be scheduled on
+a better node. A `Workload` is a snapshot of a controller, such as a ReplicaSet, and its pods.
 """
 
 import asyncio
@@ -69,5 +69,6 @@ class WorkloadReader:
         with contextlib.suppress(TimeoutError, Expired):
             async with asyncio.timeout(_OWNER_POLL_SECONDS), watch:
                 async for event in watch:
+                    # A bookmark has no object.
                     if event.obj is not None:
                         return

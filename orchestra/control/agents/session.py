@@ -1,5 +1,8 @@
 """The leader's state for one agent's session, the long-lived gRPC stream between the agent and the leader.
 
+An agent is Orchestra's kubelet, and the leader is the master (control plane server) that runs the
+controllers. An agent that is connected to another master has its stream *relayed* to the leader by that one.
+
 `hub.AgentHub` creates an `AgentSession` when an agent registers. It holds the agent's identity and
 capabilities, the outbox of messages for the agent, and the tasks that write the agent's reports to the API.
 Register, Heartbeat, Goodbye and the other messages named here are defined in `agent_v1.proto`. The *spawner*
@@ -61,10 +64,11 @@ class AgentSession:
         self.follows_resources = register.HasField("disk_free_bytes")
         # The longer heartbeat and ping intervals of large clusters.
         self.follows_pace = register.follows_pace
-        # Signs the ServiceAccount token that is sent along with a new pod.
+        # Signs the ServiceAccount token that is sent along with a new pod. The default produces no token.
         self.sign_pod_token: PodTokenSigner = no_token
+        # How far the node's wall clock is ahead of the master's.
         self.clock = clock
-        # Counts against the limit of concurrent registrations. It is released once the session is synced.
+        # Counts against the limit of concurrent registrations. It is released once `synced` is set.
         self.registration_slot = registration_slot
         self.tasks = tasks
         self.outbox = outbox
@@ -89,12 +93,13 @@ class AgentSession:
         self.is_replaced = False
         # The last heartbeat, which carries the node's resource usage.
         self.heartbeat: agent.Heartbeat | None = None
-        # Whether the agent has applied the initial snapshot.
+        # Whether the agent has applied the initial snapshot: all objects that it needs, as of its connecting.
         self.synced = False
         # The masters' addresses, and the heartbeat and ping intervals, that the agent was last sent.
         self.masters: tuple[str, ...] = ()
         self.pace = SMALL_CLUSTER_PACE
-        # The id and the digest of the last Receipt that the agent was sent (see `feeds/receipts.py`).
+        # The id and the digest of the last Receipt that the agent was sent. A Receipt confirms that its pod
+        # reports are stored and its pods are current, so that a later leader need not exchange them again.
         self.receipt = 0, b""
         # The last explanation that the agent was sent of why its node has no pod CIDRs.
         self.why_no_cidrs = ""
@@ -122,6 +127,7 @@ class AgentSession:
         return self.is_replaced or (bool(self.relay) and not self.is_closed_by_peer)
 
     async def __aenter__(self) -> None:
+        # The writer calls `on_work` whenever reports are queued.
         self.pod_reports.on_work = self._start_status_writer
 
     async def __aexit__(self, *_: object) -> None:

@@ -1,7 +1,9 @@
 """The leader's table of open agent sessions, by node name. It also resolves conflicts over a name.
 
-A *session* is the long-lived gRPC stream of one node's agent. `hub.AgentHub` adds and removes sessions, and
-the *feeds*, which produce the updates for agents, look them up. An *instance* is the id of one agent process.
+A *session* is the long-lived gRPC stream from one node's agent to the leader (the master that runs the
+controllers). It begins with the agent's `Register` message, and ends when its `outbox`, the queue of messages
+for the agent, is closed. `hub.AgentHub` adds and removes sessions, and the *feeds*, which send agents the
+changes of objects, look them up. An *instance* is the id of one agent process.
 """
 
 from collections.abc import Iterator
@@ -27,6 +29,7 @@ class SessionTable:
     """Holds at most one session for each node name, and at most SESSIONS_MAX in all."""
 
     def __init__(self, liveness: Liveness, clock: Clock) -> None:
+        # Records for each node whether its agent is connected, and when its last message has arrived.
         self._liveness = liveness
         self._clock = clock
         self._sessions: dict[str, AgentSession] = {}

@@ -25,6 +25,7 @@ MASTERS_MAX = 7
 # The port for Raft traffic between masters. It is below the ephemeral range, so that no outgoing connection
 # takes it while a master restarts.
 PEER_PORT = 7071
+# The port of each master's etcd-compatible API.
 ETCD_PORT = 2379
 # The load balancer of the cluster with address block N prefers this port plus N.
 BALANCER_PORT = 7200
@@ -127,6 +128,7 @@ def reserve_for_masters(data_dir: Path, masters: int) -> AddressBlock:
         number = int(saved["block"])
     except FileNotFoundError:
         # The directory is new, or it has a single master, for which the file is not written.
+        # Master m1 writes identity.json when it first starts.
         count = 1 if (data_dir / "m1" / "identity.json").exists() else 0
         number = None
     except (ValueError, KeyError, TypeError) as error:

@@ -1,5 +1,8 @@
 """One child process of a cluster that runs on this machine: a master, an agent, or the load balancer.
 
+`orchestra up` runs such a cluster. A master is a control plane server, an agent is a node's daemon, and the
+load balancer spreads API connections over several masters.
+
 `cluster.py` starts and restarts these processes. `orchestra up` replaces its own program (exec) to save
 memory while its children keep running, so a process can also be saved before an exec, and adopted after it.
 """

@@ -1,4 +1,4 @@
-"""Normalizes and validates a Service's cluster IPs and IP families, for the Service strategy.
+"""Normalizes and validates a Service's cluster IPs and IP families, whenever the Service is written.
 
 These rules hold in every cluster. Those that depend on the cluster's address ranges are in
 `orchestra.objects.network.cluster_ips`.
@@ -34,6 +34,7 @@ def normalize_addresses(spec: core.ServiceSpec) -> None:
 
 
 def _canonical(text: str) -> str:
+    # `ip_problem` returns why a text is not an IP address, or None if it is one.
     return text if ip_problem(text) else str(ip_address(text))
 
 

@@ -8,7 +8,7 @@ from orchestra.base.errors import OrchestraError
 
 
 class CommandRefused(OrchestraError):
-    """The command is refused and has changed nothing."""
+    """The request (a "command" to the replicated state machine) is refused and has changed nothing."""
 
 
 class Compacted(CommandRefused):
