@@ -26,8 +26,8 @@ T = TypeVar("T")
 # Each budget's time in one iteration. It is this short because there are three budgets, and because a step
 # that writes to the store costs as much time again when the store's response arrives.
 SLICE_SECONDS: Final = 0.003
-# Each budget's steps in one iteration, until `use_timed_budgets` is called. Simulations count steps and read
-# no clock, so that they are deterministic.
+# Each budget's steps in one iteration, until `use_timed_budgets` is called. Tests that simulate a cluster
+# never call it: they count steps and read no clock, so that they are deterministic.
 SLICE_STEPS: Final = 64
 # How many waiting tasks are woken in one iteration. A task that finds the budget spent keeps its place in
 # line.

@@ -1,4 +1,4 @@
-"""Collects a master's Prometheus metrics, for `ApiServer.own_metrics`.
+"""Collects the Prometheus metrics of a master's process, whenever its API server is asked for them.
 
 Every master (control-plane server) reports its gRPC calls, its store and its admission webhooks. The leading
 master also reports the cluster's objects and the connected node agents. A metric has the same name as in
@@ -39,8 +39,9 @@ async def master_metrics(
 ) -> Metrics:
     """Returns the metrics for one scrape.
 
-    `hub` has the node agents' sessions, and is None unless this master leads. `relayed_sessions` is the
-    number of agents' sessions that this master relays to the leader.
+    `objects` reads the API objects, and `info` is what the master reports about itself. A session is the
+    long-lived stream between a node's agent and the leading master. `hub` serves these sessions, and is None
+    unless this master leads. `relayed_sessions` is how many of them this master relays to the leading one.
     """
     metrics = Metrics()
     for (service, method, code), count in sorted(server.handled.items()):
@@ -72,7 +73,9 @@ async def master_metrics(
         except (StoreUnavailable, DeadlineExceeded):
             metrics.gauge("orchestra_store_unavailable", "Set while the store does not answer.", 1)
     _add_webhooks(metrics, objects)
+    # This adds the metrics of the master's other components.
     info.add_metrics(metrics)
+    # The monitor measures how long the event loop's iterations take.
     if info.loop_monitor is not None:
         info.loop_monitor.add_metrics(metrics)
     add_process_metrics(metrics)
@@ -81,6 +84,8 @@ async def master_metrics(
 
 def _add_webhooks(metrics: Metrics, objects: ObjectStore) -> None:
     """Adds the metrics of this master's calls to admission webhooks."""
+    # There is a record of call statistics for each webhook, by its configuration's kind and name and its own
+    # name.
     for (kind, configuration, name), record in objects.webhooks.calls.records.items():
         webhook_type = "admit" if kind is MUTATING_WEBHOOK_CONFIGURATION else "validating"
         labels = {"name": name, "configuration": configuration, "type": webhook_type}
@@ -97,6 +102,7 @@ def _add_webhooks(metrics: Metrics, objects: ObjectStore) -> None:
 
 
 async def _add_object_counts(metrics: Metrics, objects: ObjectStore) -> None:
+    # These are all kinds whose objects are kept in the store, both built-in and custom.
     for kind in objects.kinds.stored():
         prefix = kind.prefix.encode()
         stored = await objects.store.range(
@@ -114,6 +120,8 @@ async def _add_object_states(metrics: Metrics, informers: Informers, revision: i
         informer = informers.of(kind)
         await informer.wait_revision(revision)
         if kind is not POD or len(informer) <= POD_SERIES_MAX:
+            # `iterate_sync` never yields to the event loop. `yield_if_due` does, once the time that long API
+            # responses may take in this iteration of the loop is used up.
             for obj in informer.iterate_sync():
                 await yield_if_due(for_response=True)
                 yield obj

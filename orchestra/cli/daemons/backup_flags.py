@@ -1,7 +1,7 @@
 """The flags of `orchestra master` for scheduled backups of the cluster.
 
 `orchestra snapshot` and `orchestra fleet` share S3_FLAGS, which describe an S3-compatible object store.
-`options` has an attribute with the value of each flag.
+`options` is the parsed command line. It has each flag's value in the attribute that `Flag.attribute` names.
 """
 
 import re
@@ -50,7 +50,8 @@ def backup_settings(options: Any) -> BackupSettings | None:
     if isinstance(location, Path):
         _reject_flags(options, S3_FLAGS, "--backup-to s3://BUCKET/FOLDER")
         location = location.absolute()
-        # The master's secret keys are in --key-file, which by default is in the data directory.
+        # Backups must not lie next to the keys that decrypt their Secrets. The master keeps those keys in
+        # --key-file, which by default is in the data directory.
         if Path(options.key_file or options.data_dir).absolute().is_relative_to(location):
             raise UsageError(f"--backup-to: {location} holds the master's keys: name a folder without them")
     elif not location.credentials_file:

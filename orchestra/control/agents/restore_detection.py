@@ -1,8 +1,9 @@
 """Detects that the store was restored from a backup, and so may be older than the pods and volumes on nodes.
 
-A restored store gets a new cluster id. Each new leader calls `last_restore_ns`, which compares the current
-cluster id with the id recorded under a key in the store. If they differ, it marks all pods as not ready until
-their nodes report them again. Agents that connect shortly afterwards are notified of the restore.
+A restored store gets a new cluster id. Each new leader (the master that runs the controllers) calls
+`last_restore_ns`, which compares the current cluster id with the id recorded under a key in the store. If
+they differ, it marks all pods as not ready until their nodes report them again. Agents (the node daemons)
+that connect shortly afterwards are notified of the restore.
 """
 
 import asyncio
@@ -42,16 +43,17 @@ _PODS_PER_BATCH: Final = 256
 
 
 def restore_updates(restored_ns: int | None, now_ns: int) -> dict[Hashable, bytes]:
-    """Returns the encoded update that notifies an agent of a recent restore, by its key in the outbox.
+    """Returns the encoded update that notifies an agent of a recent restore, or nothing if there was none.
 
-    The result is empty if there was no recent restore. Both arguments are wall times.
+    The result's key identifies the update among those that wait to be sent to the agent. Both arguments are
+    wall times.
     """
     if restored_ns is None:
         return {}
     age_ms = abs(now_ns - restored_ns) // NS_PER_MS
     if age_ms >= _RECENT_MS:
         return {}
-    # In the agents' protocol, an update is called an Order.
+    # In the agents' protocol, an update is called an Order, and its content an OrderedObject.
     order = agent.Order(object=agent.OrderedObject(restored=agent.Restored(age_ms=age_ms)))
     return {"restored": agent.Orders(orders=[order]).SerializeToString()}
 
@@ -65,6 +67,7 @@ async def last_restore_ns(
     `guards` are transaction conditions that hold only while this master leads. `cluster` is the cluster's id.
     Raises: ApiError, StoreUnavailable.
     """
+    # `objects.store` is the key-value store that holds the API objects. Its interface is like etcd's.
     found = (await objects.store.range(Range(_KEY))).kvs
     value = found[0].value.decode(errors="replace") if found else ""
     recorded_cluster, _, recorded_time = value.partition(" ")
@@ -101,6 +104,7 @@ async def _mark_pods_not_ready(objects: ObjectStore, informers: Informers) -> No
 
     async def write(pod: core.Pod) -> None:
         metadata = pod.metadata
+        # `unless_gone` ignores the error if the pod has been deleted or replaced.
         await unless_gone(
             objects.mutate(
                 POD, metadata.namespace, metadata.name, mark_not_ready, subresource="status", uid=metadata.uid
@@ -110,6 +114,8 @@ async def _mark_pods_not_ready(objects: ObjectStore, informers: Informers) -> No
     uids: set[str] = set()
     ready: list[core.Pod] = []
     async for pod in informers.of(POD).iterate():
+        # A pod that was already marked not ready because its node was lost needs no write, but an
+        # EndpointSlice may still list it as ready.
         if is_ready(pod) or is_marked_node_lost(pod):
             uids.add(pod.metadata.uid)
         if is_ready(pod):
@@ -123,6 +129,7 @@ async def _mark_pods_not_ready(objects: ObjectStore, informers: Informers) -> No
     changed = asyncio.Event()
 
     def slice_changed(old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None) -> None:
+        # `latest` returns `new`, or `old` after a deletion. `key_of` returns the namespace and the name.
         key = key_of(latest(old, new))
         if new is not None and not uids.isdisjoint(ready_uids(new)):
             outdated.add(key)

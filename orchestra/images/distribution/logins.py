@@ -1,6 +1,7 @@
 """Finds a registry's credentials in Docker's config.json, which is also the format of pull secrets.
 
 `member` reads a value from a JSON object and checks its type. A missing key gives the type's empty value.
+`string_map` does the same for a value that maps strings to strings.
 """
 
 import base64
@@ -35,6 +36,7 @@ def login_of(entry: Mapping[str, Any]) -> Login:
             username, password = base64.b64decode(encoded + "==").decode().split(":", 1)
         except ValueError:
             raise FormatError("'auth' has to be USER:PASSWORD in base64") from None
+    # The identity token is an OAuth 2 refresh token. The registry token is a bearer token for the registry.
     identity = member(entry, "identitytoken", str) or member(entry, "identity_token", str)
     return Login(username, password, identity, member(entry, "registrytoken", str))
 

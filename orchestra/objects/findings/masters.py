@@ -2,6 +2,9 @@
 
 Each check yields `Finding` objects: a fault, its remedy, and whether the fault is fatal. The command
 `orchestra doctor` and the masters (for the dashboard) call them with data that they have already fetched.
+
+In a `ClusterMember`, `reason` is a code for a known problem of that master, and `problem` is a sentence about
+it. `join_first_names` shortens a list for a message, as in "a, b, c, d and 3 more".
 """
 
 from collections import defaultdict
@@ -69,6 +72,7 @@ def link_findings(views: Views) -> Iterator[Finding]:
     """Yields a finding for each master that cannot reach other masters, although those are running."""
     for id_, members in views.items():
         name = next((each.name for each in members if each.id == id_), id_)
+        # `unreached` means that the reporting master has no connection to that member's Raft address.
         missed = [
             f"master {each.name} at {','.join(each.peer_addresses)}"
             for each in members

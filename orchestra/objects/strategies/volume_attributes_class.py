@@ -1,7 +1,8 @@
 """The API strategy for VolumeAttributesClass: its rules for writes, and how it is printed.
 
 A VolumeAttributesClass holds attributes, such as throughput, that can change while a volume is in use. The
-base class in `strategy.py` documents each attribute and hook of a strategy.
+base class in `strategy.py` documents each attribute and hook of a strategy, and that module looks up
+`STRATEGY`.
 """
 
 from orchestra.objects import names
@@ -29,7 +30,8 @@ class VolumeAttributesClassStrategy(Strategy[storage.VolumeAttributesClass]):
     def validate(self, errors: FieldErrors, obj: storage.VolumeAttributesClass) -> None:
         from orchestra.objects.validation.storage import validate_parameters
 
-        # `qualified_name` returns an error message, or None if the text is valid.
+        # `check_required` reports an empty value as missing, and passes any other to `qualified_name`. That
+        # returns an error message, or None if the text is a valid qualified name, as label keys are.
         errors.check_required("driverName", obj.driverName, lambda text: names.qualified_name(text.lower()))
         if not obj.parameters:
             errors.required("parameters", "must contain at least one key/value pair")

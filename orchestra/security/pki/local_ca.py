@@ -36,6 +36,7 @@ def _x509_name(common_name: str) -> x509.Name:
 
 
 def _root_name(key: bytes) -> x509.Name:
+    # `key_id` is a hash of the public key, in hexadecimal.
     return _x509_name(f"Orchestra home authority {key_id(public_key_of(key))[:8]}")
 
 
@@ -59,6 +60,7 @@ def root_certificate(key: bytes, domains: Iterable[str]) -> bytes:
     earlier root still accepts new certificates for the earlier domains.
     Raises: BadRequest for an invalid key.
     """
+    # `base_certificate` starts a builder with the fields that all certificates have, except the issuer.
     builder = base_certificate(_root_name(key), load_private(key).public_key(), is_authority=True)
     constraints = x509.NameConstraints(list(map(x509.DNSName, dict.fromkeys(domains))), _ALL_ADDRESSES)
     return _sign(builder.add_extension(constraints, critical=True), key)

@@ -1,8 +1,9 @@
 """Detects a sharp rise of a container's CPU or memory, which `load_watch.py` reports to autoscalers at once.
 
-A short window exaggerates every burst. So a rise has to last for several samples, and has to exceed both the
-last reported value and the container's recent peaks. A periodic or noisy load is left to the regular reports,
-which give its mean. docs/pod-loads.md has examples.
+The node normally reports a container's usage every 15 seconds, when the master asks for it. These are the
+regular reports. Measuring over a shorter time exaggerates every burst. So a rise has to last for several
+samples, and has to exceed both the last reported value and the container's recent peaks. A periodic or noisy
+load is left to the regular reports, which give its mean. docs/pod-loads.md has examples.
 """
 
 from collections import deque
@@ -32,7 +33,7 @@ class SpikeDetector:
     def __init__(self, floor: int) -> None:
         self._floor = floor
         self._samples: deque[int] = deque(maxlen=HISTORY_SAMPLES)
-        # The value that samples must exceed, derived from the last report. There is no rise before the first.
+        # The value that samples must exceed, derived from the last report. Without a report, nothing does.
         self._threshold = float("inf")
         # An upper bound of how many of the newest samples exceed `_threshold`. It saves scanning the history.
         self._streak = 0

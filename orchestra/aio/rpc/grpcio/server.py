@@ -47,6 +47,7 @@ class GrpcioServer:
     ) -> None:
         handlers = _Handlers(methods, keepalive)
         if keepalive.allows_pauses:
+            # A method may have keep-alive settings of its own, which replace the server's.
             interval_ms = min((method.keepalive or keepalive).interval_ms for method in methods.values())
             keepalive = keepalive._replace(interval_ms=interval_ms, timeout_ms=_PAUSE_MS_MAX)
         self._server = grpc.aio.server(
@@ -61,6 +62,7 @@ class GrpcioServer:
         return 0
 
     async def start(self, listen: str, further_hosts: Sequence[str] = ()) -> int:
+        """Listens on `listen`, and on the same port of `further_hosts`. Returns the port."""
         try:
             port = self._server.add_insecure_port(listen)
             for host in further_hosts:
@@ -90,6 +92,7 @@ class _Handlers(grpc.GenericRpcHandler):
 
 def _handler(method: Method, monitor: KeepaliveMonitor | None, keepalive: Keepalive) -> Any:
     def watching(call: _ServedCall) -> contextlib.AbstractContextManager[None]:
+        """Enforces the keep-alive timeout on the call's connection while a streaming call runs."""
         if monitor is None or not (method.streams_requests or method.streams_responses):
             return contextlib.nullcontext()
         return monitor.watching(call.peer(), keepalive)
@@ -100,7 +103,7 @@ def _handler(method: Method, monitor: KeepaliveMonitor | None, keepalive: Keepal
             with watching(call):
                 return await method.handler(call if method.streams_requests else request, call)
         except Aborted:
-            # grpc.aio has already sent the status, and ignores the return value.
+            # `call.abort` has ended the handler. grpc.aio has sent the status, and ignores the return value.
             return None
 
     make = _MAKE_HANDLER[method.streams_requests, method.streams_responses]
@@ -142,6 +145,7 @@ class _ServedCall:
         """Returns None, because this server does not support TLS."""
 
     def origin(self) -> RequestOrigin:
+        """Returns a blank description of the call's connection, because grpcio does not expose that."""
         return RequestOrigin()
 
     def trailing_metadata(self) -> Metadata:

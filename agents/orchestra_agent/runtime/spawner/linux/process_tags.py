@@ -67,16 +67,17 @@ def set_tag(tag: int) -> None:
 
 
 def mark_spawner(node_tag: int) -> None:
-    """Marks this process as the node's spawner, by the node mark in its soft limit only."""
+    """Identifies this process as the node's spawner, by putting the node mark in its soft limit only."""
     hard = resource.getrlimit(RLIMIT_LOCKS)[1]
     resource.setrlimit(RLIMIT_LOCKS, (_node_mark(node_tag), hard))
 
 
 def tag_as_relay(is_relay: bool) -> None:
-    """Marks this process as an agent, by a soft limit of 0. An agent's child passes False to remove the mark.
+    """Sets the soft limit to 0, which identifies an agent. An agent's child passes False to undo that.
 
-    An agent relays connections for others: port-forward, node ports, probes. A master on the same machine
-    must not mistake those for connections of its own user, so it trusts no process with a lowered limit.
+    A master lets local processes of root and of its own Unix user in without credentials. But an agent relays
+    connections for others: port-forward, node ports, probes. So a master denies that trust to every process
+    with a lowered limit.
     """
     hard = resource.getrlimit(RLIMIT_LOCKS)[1]
     resource.setrlimit(RLIMIT_LOCKS, (0 if is_relay else hard, hard))
