@@ -122,6 +122,7 @@ class BlobServer:
             if tls is not None:
                 from orchestra.aio.rpc.http2.certificates import server_context
 
+                # Clients without a certificate are refused.
                 context = server_context(replace(tls, requires_client=True))
                 context.set_alpn_protocols(["http/1.1"])
                 connection = context.wrap_socket(connection, server_side=True)

@@ -1,7 +1,8 @@
-"""The interface through which the node-port proxy gets its listening sockets.
+"""The interface through which the agent's proxy for NodePort Services gets its listening sockets.
 
-`LocalRuntime` implements it with sockets of the spawner, a process that outlives the agent, so that they stay
-open while the agent restarts. `OwnSockets` is the fallback, whose sockets belong to the agent itself.
+`LocalRuntime`, the agent's container runtime, implements it with sockets of the spawner, the process that
+starts the containers. The spawner outlives the agent, so its sockets stay open while the agent restarts.
+`OwnSockets` is the fallback, whose sockets belong to the agent itself.
 """
 
 import socket

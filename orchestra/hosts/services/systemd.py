@@ -19,6 +19,7 @@ _PROPERTIES = "ActiveState,SubState,MainPID,StatusText,Result,NRestarts"
 def status_of(unit: Mapping[str, str]) -> ServiceStatus:
     """Returns the status of a unit, given the properties that `systemctl show` prints.
 
+    A status consists of the process id, which is 0 unless the service is ready, and a text for the user.
     Source: org.freedesktop.systemd1(5).
     """
     state = unit["ActiveState"]
@@ -33,13 +34,18 @@ def status_of(unit: Mapping[str, str]) -> ServiceStatus:
 
 
 class SystemdService(SystemService):
-    """A service that systemd runs, controlled through systemctl and journalctl."""
+    """A service that systemd runs, controlled through systemctl and journalctl.
+
+    `layout.role` is "master" or "agent", and `layout.unit` is the path of the unit file. `SystemService`
+    documents the methods.
+    """
 
     @property
     def definition_path(self) -> Path:
         return self.layout.unit
 
     def install(self, program: str) -> str:
+        """Writes and enables a unit that runs `program`, the path of `orchestra`. Returns a message."""
         self._write_definition(systemd_unit(self.layout, program))
         # `enable` also makes systemd reload its unit files.
         self._systemctl("enable")

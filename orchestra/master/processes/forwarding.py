@@ -1,8 +1,12 @@
 """Forwards gRPC calls for the control plane to its process, in a master that runs as several processes.
 
+Such a master starts as one process, the parent, which keeps the store. It later starts one child for the
+control plane (here: the scheduler, the controllers and the connections of the nodes' agents), and further
+children that serve the API.
+
 Agents and other masters normally connect straight to the process with the control plane. Those of an older
-version, and those that connected before the master split, arrive at the parent or at an API process instead.
-`parent.py` and `child.py` install a `ControlPlaneForwarder` in the API server of these processes.
+version, and those that connected before the children started, arrive at the parent or at an API child
+instead. `parent.py` and `child.py` install a `ControlPlaneForwarder` in the API server of these processes.
 """
 
 import asyncio
@@ -33,6 +37,7 @@ class ControlPlaneForwarder:
     A forwarded call impersonates its caller, and is closed or cancelled as the caller's call is. So the
     control plane can distinguish a graceful close from a broken stream, as it can without this hop.
     `address` returns the address at which the control plane accepts calls, or "" while it does not run.
+    `tls` returns the current TLS settings for calls to an address, or None for plain text.
     """
 
     def __init__(self, address: Callable[[], str], tls: TlsFor) -> None:
@@ -44,6 +49,7 @@ class ControlPlaneForwarder:
 
     def __call__(self, method: Method, context: Context) -> Callable[[Any, Context], Awaitable[Any]]:
         """Returns the handler for a call. Calls of agents, and calls from other masters, are forwarded."""
+        # A master sets FORWARDED_BY when it passes a call on to the master that runs the controllers.
         if method.path.startswith(_AGENTS_PATH_PREFIX) or FORWARDED_BY in dict(context.invocation_metadata()):
             return partial(self._forward, method)
         return method.handler
@@ -59,6 +65,7 @@ class ControlPlaneForwarder:
         if not (address := self._address()):
             await _refuse(context, not_done=True)
         channel = self._channel_to(address)
+        # CALLER is a context variable with the authenticated caller of the current call.
         user = CALLER.get().user
         metadata = [each for each in context.invocation_metadata() if each[0].startswith(_METADATA_PREFIX)]
         options = {
@@ -78,6 +85,8 @@ class ControlPlaneForwarder:
             context.set_trailing_metadata(await call.trailing_metadata())
             return None if method.streams_responses else last
         except CallError as error:
+            # An error that the control plane's server has sent is passed on. Any other is a transport error,
+            # in which `sent` is False if the server has certainly not processed the request.
             if is_from_orchestra(error):
                 await context.abort(error.code, error.details, error.trailing_metadata)
             await _refuse(context, not_done=not error.sent)

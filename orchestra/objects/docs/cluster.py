@@ -1,4 +1,4 @@
-"""Field documentation for minor messages of Namespaces, Events, workloads and certificate requests.
+"""Field documentation for minor protobuf messages of Namespaces, Events, workloads and certificate requests.
 
 `orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
 name. The field name "" describes the message itself. The main texts for these kinds are in their modules in

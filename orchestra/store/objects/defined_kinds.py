@@ -4,6 +4,8 @@
 lag calls `catch_up` first: API discovery, a request for an unknown kind, and controllers that need all kinds.
 
 A `CustomDefinition` is the parsed form of an established CRD, with an object for each of its versions.
+A `GuardedStore` is the key-value store with a deadline on each call; `unguarded` is the store without that.
+`as_api_errors` converts the store's errors to API errors, such as `Expired` for a compacted revision.
 """
 
 import asyncio
@@ -87,9 +89,10 @@ class DefinedKinds:
         """Makes the cached revision of the CRD a precondition of the write of a custom object.
 
         A master that lags therefore never writes with an outdated schema, and no object outlives its CRD.
+        `request` is the write as admission sees it.
 
         Raises: NotFound if the kind no longer exists; Forbidden for a create while the CRD is being deleted;
-        PreconditionsOutdated if the CRD has changed since the request was built.
+        PreconditionsOutdated if the CRD has changed since the request was built. The write is then retried.
         """
         if request.operation is DELETE:
             return
@@ -134,7 +137,7 @@ class DefinedKinds:
 
     async def run(self) -> None:
         """Watches the CRDs and updates the registry, until cancelled."""
-        backoff = Backoff(50, 2000, rng=self._rng)
+        backoff = Backoff(initial_ms=50, limit_ms=2000, rng=self._rng)
         while True:
             try:
                 await self.catch_up()
@@ -182,7 +185,8 @@ class DefinedKinds:
         before = self._states.get(kv.key, DefinitionState(0))
         try:
             read = partial(_decode_definition, kv, before.definition)
-            state = await compute_in_thread_if(len(kv.value) > _LARGE_BYTES, read, "definitions")
+            is_large = len(kv.value) > _LARGE_BYTES
+            state = await compute_in_thread_if(is_large, read, queue_name="definitions")
         except (UnreadableObject, BadRequest) as error:
             log.warning("a CustomResourceDefinition cannot be used", why=error)
             state = before._replace(revision=kv.mod_revision)
@@ -196,6 +200,7 @@ class DefinedKinds:
             if old is not None:
                 # Breaks the old definition's reference cycles, so that it is freed at once.
                 old.retire()
+        # Decoding leaves garbage behind. This schedules a garbage collection in a few seconds.
         release_memory_soon()
 
     def _register(self, key: bytes, definition: "CustomDefinition") -> None:

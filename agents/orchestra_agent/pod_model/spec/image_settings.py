@@ -5,6 +5,8 @@ The modules in `pods/containers` call this when they start a container. Two thin
 - `orchestra push` builds an image from a folder of files. Without a base image, the result is a "pushed
   folder": it contains only /app, and the container takes all other files from the node.
 - The node can tell a program where to listen, through the environment variables HOST and PORT.
+
+An image that `orchestra push` has built has the label `labels.BUILT_BY` with the value `labels.PUSH`.
 """
 
 import re
@@ -22,7 +24,8 @@ _SIGNAL_MAX: Final = 64
 def image_variables(image: UnpackedImage, node_variables: Mapping[str, str]) -> dict[str, str]:
     """Returns the environment that a container of this image starts from, before the manifest's is added.
 
-    `node_variables` is the environment of containers without an image. It also applies to a pushed folder.
+    `node_variables` is the environment of containers that run on the node's own files instead of an image. It
+    also applies to a pushed folder.
     """
     # Malformed entries are skipped: those without a name, without "=", or with a zero byte.
     from_image = dict(
@@ -44,7 +47,8 @@ def kept_variables(image: UnpackedImage, variables: Mapping[str, str]) -> Mappin
 def expects_port_variables(container: core.Container, config: ImageConfig) -> bool:
     """Returns whether a container's program may be written to read the variables HOST and PORT.
 
-    Other programs should not get them, because they may mistake them for the address of a database.
+    That is assumed if the manifest refers to them or sets its own command, or if `orchestra push` has built
+    the image. Other programs should not get them, because they may mistake them for a database's address.
     """
     texts = (*container.args, *(entry.value for entry in container.env))
     is_named = any("$(PORT" in text or "$(HOST" in text.replace("$(HOSTNAME)", "") for text in texts)

@@ -1,6 +1,9 @@
 """Parses the tokens of a Go template (`-o go-template`) into a tree of text and actions.
 
 `template.py` runs the tree. The terms (action, pipeline, command, dot) are those of Go's text/template.
+
+A `Token` has a `kind`, a `text`, and `follows_space`, which is whether white space precedes it. The kind of a
+bare identifier is "word", and that of `.name` is "field".
 """
 
 from collections import deque
@@ -11,6 +14,7 @@ from orchestra.cli.printing.go_template.functions import FUNCTIONS
 from orchestra.cli.printing.go_template.tokens import Scanner, TemplateError, Token, parse_constant
 
 DEPTH_MAX: Final = 50
+# The end of an action. It stands in for the next token when none is left.
 _END: Final = Token("", "}}")
 _CONSTANTS: Final = {"true": True, "false": False, "nil": None}
 
@@ -61,6 +65,7 @@ class Parser:
         # The templates that `define` and `block` have declared, by name.
         self.named_templates: dict[str, Body] = {}
         self._scanner = scanner
+        # This yields each piece of plain text as a string, and each action as a list of tokens.
         self._parts = scanner.parts()
         # The remaining tokens of the current action.
         self._tokens: deque[Token] = deque()
@@ -143,7 +148,7 @@ class Parser:
         check_depth(depth)
         variables = []
         sign = ""
-        # Look ahead for `$a :=`, or in a range for `$a, $b :=`. Each variable is followed by one sign.
+        # Look ahead for `$a :=`, or in a range for `$a, $b :=`. One of `,`, `:=`, `=` follows each variable.
         count = 2 if is_range and self._peek().kind == "variable" and self._peek(1).text == "," else 1
         if self._peek(2 * count - 2).kind == "variable" and self._peek(2 * count - 1).text in (":=", "="):
             for _ in range(count):
@@ -175,6 +180,7 @@ class Parser:
             return Operand("dot", fields=[text[1:]] if kind == "field" else ())
         if text == "(":
             return Operand("pipeline", self._pipeline(depth + 1, ")"))
+        # `and` and `or` are not in FUNCTIONS, because `template.py` evaluates their arguments lazily.
         if kind == "variable" or text in FUNCTIONS or text in ("and", "or"):
             return Operand("function" if kind == "word" else kind, text)
         raise TemplateError(

@@ -20,10 +20,15 @@ class PolicyStatusReconciler:
     """Type-checks policies. The keys are the policies' names."""
 
     def __init__(self, context: ControllerContext) -> None:
+        # `rng` is the source of the random jitter in the queue's retry delays.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        # The registry of all kinds that the API serves.
         self._kinds = context.objects.kinds
+        # This makes the writes and remembers their revisions, so that a reconcile can wait until the cache
+        # shows the earlier writes for its key.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._policies = context.informers.of(VALIDATING_ADMISSION_POLICY)
+        # The controller's workers start once these informers are synced.
         self.informers = (self._policies,)
         self._policies.subscribe(self._changed)
 
@@ -32,6 +37,7 @@ class PolicyStatusReconciler:
         old: admissionregistration.ValidatingAdmissionPolicy | None,
         new: admissionregistration.ValidatingAdmissionPolicy | None,
     ) -> None:
+        # `latest` returns `new`, or `old` after a deletion.
         self.queue.add(latest(old, new).metadata.name)
 
     def all_keys(self) -> list[str]:
@@ -52,7 +58,7 @@ class PolicyStatusReconciler:
         status = copy.deepcopy(policy.status)
         status.observedGeneration = policy.metadata.generation
         checked = await compute_in_thread(
-            partial(checking.type_check, policy.spec, *resources), "type-checking"
+            partial(checking.type_check, policy.spec, *resources), queue_name="type-checking"
         )
         status.typeChecking.CopyFrom(checked)
         await self._writes.write_status(key, policy, status)

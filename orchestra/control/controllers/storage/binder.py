@@ -2,10 +2,12 @@
 
 It also maintains the protection finalizers of both kinds. Unlike in Kubernetes, it provisions the volumes of
 Orchestra's own StorageClasses itself; these are directories on a node. `plans.claims` and `plans.volumes`
-decide each step, and this module collects their inputs and makes the writes.
+decide each step, and this module collects their inputs and makes the writes. A `BinderStep` has at most one
+write (`verb` and `obj`) and one Kubernetes Event to record.
 
-In the caches' indexes, `UNBOUND` is the key of the claims that name no volume and of the volumes that name no
-claim.
+`VolumeCaches` has the informers of pods, claims, volumes and StorageClasses. Its `volumes_for` returns the
+volumes whose claimRef names a claim, and `claims_for` the claims whose volumeName names a volume. Given
+`UNBOUND`, they return the volumes that name no claim, and the claims that name no volume.
 """
 
 from collections.abc import Iterable
@@ -45,13 +47,17 @@ class BinderReconciler:
     """
 
     def __init__(self, context: ControllerContext) -> None:
+        # `rng` is the source of the random jitter in the queue's retry delays.
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self._clock = context.clock
         self._recorder = context.recorder("persistentvolume-controller")
+        # This makes the writes and remembers their revisions, so that a reconcile can wait until the caches
+        # show the earlier writes for its key.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._caches = caches = VolumeCaches(context.informers)
         self._nodes = context.informers.of(NODE)
+        # The controller's workers start once these informers are synced.
         self.informers = (*caches.informers, self._nodes)
         caches.pods.subscribe(self._pod_changed)
         caches.claims.subscribe(self._claim_changed)
@@ -84,6 +90,7 @@ class BinderReconciler:
     def _claim_changed(
         self, old: storage.PersistentVolumeClaim | None, new: storage.PersistentVolumeClaim | None
     ) -> None:
+        # `latest` returns `new`, or `old` after a deletion. `claim_key` returns "namespace/name".
         claim = latest(old, new)
         self._enqueue([claim, *self._caches.volumes_for(claim_key(claim))])
 
@@ -99,7 +106,8 @@ class BinderReconciler:
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         if new is None:
-            # A volume whose data is to be erased on its node need not wait for a node that is gone.
+            # After a user has deleted a provisioned volume or its claim, the volume may be marked so that its
+            # node erases the data. It need not wait for a node that is gone.
             self._enqueue(
                 [volume for volume in self._caches.volumes.list() if volumes.is_marked_for_erasure(volume)]
             )

@@ -7,6 +7,10 @@ An encrypted value consists of `_MARKER`, the number of the encryption key in tw
 So a master can decrypt a value even before it learns that the resource is encrypted. The encryption keys are
 in the keyring (the cluster's secret keys), and new values use the newest one. `Trust` is the cluster's record
 of its security settings. `seal` and `unseal` encrypt and decrypt, with the store key as associated data.
+
+`MasterKeys` holds the newest `Trust` and keyring that this master has seen. `Trust.version` grows with each
+change. `Trust.stage` is the cluster's progress from no authentication to full security, which `orchestra
+cluster secure` advances: OPEN, PREPARING, MOVING, SECURE. From MOVING on, all masters have the keyring.
 """
 
 import asyncio
@@ -38,6 +42,7 @@ from orchestra.store.mvcc.model import (
 
 log = get_logger("access")
 
+# The store keys of all API objects begin with this prefix, "/registry/".
 _OBJECT_PREFIX: Final = REGISTRY.encode()
 # No protobuf message begins with a zero byte, so an unencrypted object never has this prefix.
 _MARKER: Final = b"\0sealed1"
@@ -50,12 +55,12 @@ _RETRY_SECONDS: Final = 1.0
 
 
 def key_number(value: bytes) -> int:
-    """Returns the position of a value's key in `Keyring.secret_keys`, from 1, or 0 if it is not encrypted."""
+    """Returns the position of a value's encryption key in the keyring, from 1, or 0 for plain text."""
     return int.from_bytes(value[len(_MARKER) : _HEAD_BYTES]) if value.startswith(_MARKER) else 0
 
 
 def decrypt_value(kv: KeyValue, key: bytes) -> bytes:
-    """Returns the plain text of an encrypted value. Raises: ValueError."""
+    """Returns the plain text of an encrypted value. `key` is the encryption key. Raises: ValueError."""
     return unseal(key, kv.value[_HEAD_BYTES:], kv.key)
 
 
@@ -94,7 +99,7 @@ class EncryptedStore:
         return self._store.revision
 
     def encrypts(self, kind: Kind) -> bool:
-        """Whether a kind is configured for encryption. A cluster without keys still stores it unencrypted."""
+        """Whether a kind is configured for encryption. Without a keyring, it is still stored unencrypted."""
         return kind.prefix.encode().startswith(self._prefixes())
 
     def _prefixes(self) -> tuple[bytes, ...]:
@@ -105,10 +110,11 @@ class EncryptedStore:
         return self._encrypted_prefixes
 
     async def range(self, request: Range) -> RangeResult:
-        """Reads a range of keys, and decrypts the encrypted objects."""
+        """Reads a range of store keys, and decrypts the encrypted objects."""
         result = await self._store.range(request)
         for first in range(0, len(result.kvs), _STEP_KEYS):
             if first:
+                # This lets other tasks run if long API responses have used up their share of the event loop.
                 await yield_if_due(for_response=True)
             if _has_encrypted(result.kvs[first : first + _STEP_KEYS]):
                 return await self._decrypt_all(result)
@@ -132,7 +138,7 @@ class EncryptedStore:
     def watch(
         self, key: bytes, range_end: bytes = b"", *, start_revision: int = 0, prev_kv: bool = False
     ) -> Watch:
-        """Watches a range of keys, and decrypts the encrypted objects."""
+        """Watches a range of store keys, and decrypts the encrypted objects."""
         watch = self._store.watch(key, range_end, start_revision=start_revision, prev_kv=prev_kv)
         return _DecryptingWatch(watch, self) if key.startswith(_OBJECT_PREFIX) else watch
 
@@ -143,12 +149,12 @@ class EncryptedStore:
             async with asyncio.timeout(WAIT_SECONDS):
                 await keys.wait_until(lambda: len(keys.keyring.secret_keys) >= number)
         except TimeoutError:
+            # NotProposed tells the caller that nothing was written, so that a retry is safe.
             raise NotProposed("this master does not have the key for Secrets: start one that has") from None
         return keys.keyring.secret_keys[number - 1]
 
     async def encrypt_put(self, put: Put) -> Put:
         """Returns the put with its value encrypted, if its resource needs that. Raises: NotProposed."""
-        # While `orchestra cluster secure` runs, MOVING is the first stage in which all masters have the keys.
         if self._keys.trust.stage < pb.MOVING or not put.key.startswith(self._prefixes()):
             return put
         number = max(len(self._keys.keyring.secret_keys), 1)
@@ -174,7 +180,10 @@ class EncryptedStore:
         return replace(result, kvs=[await self.decrypt(kv) for kv in result.kvs])
 
     async def pages_to_encrypt(self) -> AsyncIterator[Sequence[KeyValue]]:
-        """Yields pages of the objects that are unencrypted or use an old key. Raises: StoreUnavailable."""
+        """Yields pages of the objects that lack the newest encryption. Raises: StoreUnavailable.
+
+        These are unencrypted, or encrypted with an older encryption key.
+        """
         for prefix in self._prefixes():
             start: bytes | None = prefix
             while start is not None:
@@ -225,6 +234,7 @@ class _DecryptingWatch:
 
     @property
     def read_revision(self) -> int:
+        """The revision up to which all events have been delivered."""
         # While a batch is being decrypted, the inner watch's revision covers undelivered events. The result
         # is then 0, which claims no delivery.
         return 0 if self._is_decrypting else self._watch.read_revision
