@@ -2,6 +2,9 @@
 
 Each stream is one call of the gRPC method `Streams.Open` at an API server. `Client.exec`, `attach` and
 `connect` return an `Exchange`.
+
+An `endpoint` is the gRPC channel to one API server. The base class `Stream` holds the current gRPC call in
+`_call`, which `_begin` sets, and its `close` cancels that call and sets `_closed`.
 """
 
 import asyncio
@@ -65,6 +68,7 @@ class Exchange(Stream):
 
     async def _open(self) -> None:
         """Starts the call. It tries other API servers as long as the request has certainly had no effect."""
+        # Tracks the retries and their deadline. `wait_for_retry` returns False when the time has run out.
         attempts = self._connection.attempts()
         while True:
             endpoint = await self._connection.endpoint(attempts)
@@ -83,6 +87,7 @@ class Exchange(Stream):
                 if not (failure.unsent or failure.api_error.not_done):
                     raise failure.api_error from None
                 self._connection.fail_over(endpoint)
+                # If a server has `answered`, the retries may last longer, to outlast a leader election.
                 if not await attempts.wait_for_retry(answered=not failure.unsent):
                     raise failure.api_error from None
             else:

@@ -1,7 +1,10 @@
 """The methods of `Client` that manage the control plane: its status, its members and backups of its store.
 
 A master is a control plane process. The masters replicate the store with Raft, and each is a member of the
-Raft group.
+Raft group. "The leader" is that group's leader.
+
+An `endpoint` is the gRPC channel to one master. `Connection.unary` makes a call with retries. `write` tells
+it that the call changes something, and so must not be repeated if it may have been executed.
 """
 
 from collections.abc import AsyncGenerator, Sequence
@@ -35,7 +38,10 @@ class MastersCalls:
         )
 
     async def check_extensions(self, *, timeout: float | None = 30) -> api.CheckExtensionsResponse:
-        """Makes a master call each webhook with a dry run. Returns the faults of webhooks and APIServices."""
+        """Makes a master call each webhook with a dry run.
+
+        Returns the problems of webhooks and APIServices, each with the commands that fix it.
+        """
         request = api.CheckExtensionsRequest()
         return await self._connection.unary(
             lambda endpoint: endpoint.cluster.CheckExtensions, request, write=False, timeout=timeout
@@ -108,10 +114,12 @@ class MastersCalls:
 
     async def snapshot(self, *, timeout: float = SNAPSHOT_SECONDS) -> AsyncGenerator[bytes, None]:
         """Yields a backup of the store. It can fail over to another master until the first bytes arrive."""
+        # Tracks the retries and their deadline. `wait_for_retry` returns False when the time has run out.
         attempts = self._connection.attempts(timeout)
         best_error: ApiError | None = None
         while True:
             endpoint = await self._connection.endpoint(attempts)
+            # The endpoint counts its open calls.
             endpoint.call_began()
             call = endpoint.cluster.Snapshot(api.SnapshotRequest(), timeout=attempts.seconds_left())
             started = False
@@ -132,5 +140,6 @@ class MastersCalls:
             if best_error is None or was_sent:
                 best_error = api_error
             self._connection.fail_over(endpoint)
+            # If a master has `answered`, the retries may last longer, to outlast a leader election.
             if not await attempts.wait_for_retry(answered=was_sent):
                 raise best_error from None

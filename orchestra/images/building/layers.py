@@ -1,8 +1,13 @@
-"""Packs files into reproducible image layers, for `build.py`.
+"""Packs files into reproducible image layers, for the image builder in `build.py`.
 
 A layer depends only on the names of its files, their contents, and whether they are executable. The digests
 of each layer are cached by the files' status (their stat results), so an unchanged layer is neither packed
 nor uploaded again.
+
+A `FileEntry` is a file, link or folder: its `name` in the image, its `source` path on this machine, and its
+`status`. A `Blob` is an OCI descriptor with the file that it describes, or with a function that makes the
+file on demand. The `BuildWorkspace` has the cache, and the build's scratch folder, in which `new_path` names
+a file.
 """
 
 import asyncio

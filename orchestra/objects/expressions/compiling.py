@@ -75,12 +75,12 @@ class ExpressionTexts(NamedTuple):
 
 
 def conditions_source(conditions: "Sequence[admissionregistration.MatchCondition]") -> ExpressionTexts:
-    """Returns the source of a webhook's `matchConditions`."""
+    """Returns the expression texts of a webhook's `matchConditions`."""
     return ExpressionTexts(tuple(each.expression for each in conditions))
 
 
 def policy_source(spec: "admissionregistration.ValidatingAdmissionPolicySpec") -> ExpressionTexts:
-    """Returns the source of a policy's spec."""
+    """Returns the expression texts of a policy's spec."""
     return ExpressionTexts(
         conditions_source(spec.matchConditions).conditions,
         spec.HasField("paramKind"),
@@ -95,6 +95,7 @@ class AdmissionPrograms:
     """The compiled expressions of a policy or a webhook. The lists correspond to those of ExpressionTexts."""
 
     def __init__(self, source: ExpressionTexts) -> None:
+        # The CEL variables that every expression has. The argument is the type of `params`, if there is one.
         declarations = declare_variables(DYN if source.has_params else None)
         self.conditions = [
             compile_one(each, declarations | AUTHORIZER_VARIABLES, BOOL) for each in source.conditions
@@ -155,7 +156,8 @@ def compile_all(obj: Any) -> dict[int, AdmissionPrograms]:
         """Counts the RE2 instructions of each regular expression that is compiled."""
         nonlocal spent
         spent = spent + instructions
-        # IS_INLINE is true while this runs on the event loop, which may be blocked only for QUICK_COST.
+        # IS_INLINE is true while this runs on the event loop, which must not be blocked for long. QUICK_COST
+        # is the CEL cost that takes about ten milliseconds, and one instruction counts as one unit of cost.
         if spent > QUICK_COST and IS_INLINE.get():
             raise TooSlowForInline
         if spent > INSTRUCTIONS_MAX:
@@ -163,6 +165,7 @@ def compile_all(obj: Any) -> dict[int, AdmissionPrograms]:
                 f"its patterns may compile to at most {INSTRUCTIONS_MAX} instructions together"
             )
 
+    # Within this block, `spend` is called when a literal regular expression in the CEL source is compiled.
     with patterns.charged_to(spend):
         return {index: compile_cached(each) for index, each in sources.items()}
 
@@ -179,6 +182,7 @@ def compile_variables(
         declarations["variables"] = variables_type(fields)
     for name, text in variables:
         expression = compile_one(text, declarations | AUTHORIZER_VARIABLES)
+        # `variable_field_type` keeps the types of primitives, lists and maps, and turns all others into dyn.
         fields[name] = (
             DYN if expression.program is None else variable_field_type(expression.program.result_type)
         )

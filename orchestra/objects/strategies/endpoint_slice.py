@@ -3,9 +3,9 @@
 An EndpointSlice lists the current backends of a Service. The endpoints controller writes most of them. The
 base class in `strategy.py` documents each attribute and hook of a strategy.
 
-A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
-a warning, because Orchestra 0.4.0 accepted such objects. Syntax checks return an error message, or None if
-the text is valid.
+A violation that is added to `errors.lenient` rejects only strict writes, such as those through the REST API.
+Any other write just gets a warning, because Orchestra 0.4.0 accepted such objects. Syntax checks return an
+error message, or None if the text is valid. `errors.check` runs one, and returns whether the text is valid.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -119,6 +119,7 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
     def update_warnings(
         self, new: discovery.EndpointSlice, old: discovery.EndpointSlice
     ) -> Iterator[Violation]:
+        """Warns of each valid IP address that is not written in its canonical form."""
         for index, endpoint in enumerate(new.endpoints):
             for number, address in enumerate(endpoint.addresses):
                 yield from ip_warnings(address, f"endpoints[{index}].addresses[{number}]")
@@ -135,6 +136,7 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
         ]
 
     def describe(self, out: Description, obj: discovery.EndpointSlice, related: Sequence[ApiObject]) -> None:
+        """Writes the output of `describe`. It needs no `related` objects, so none are fetched."""
         out.metadata(obj.metadata)
         out.field("AddressType", obj.addressType)
         if obj.ports:
@@ -167,6 +169,7 @@ def _is_trivially_valid(endpoint: discovery.Endpoint) -> bool:
     """Whether an IPv4 endpoint is of the common form that needs no full validation.
 
     This is a fast path: the controller's slices have up to 100 endpoints, and each write checks all of them.
+    That form has one valid address outside special ranges such as loopback, and no hostname or hints.
     """
     addresses = endpoint.addresses
     return (
@@ -188,6 +191,7 @@ def _validate_endpoint(
         for index, address in enumerate(endpoint.addresses):
             address_path = f"{path}.addresses[{index}]"
             if errors.check(address_path, address, _ADDRESS_CHECKS[address_type]):
+                # `endpoint_problem` rejects IP addresses that other machines cannot reach, such as loopback.
                 errors.lenient.check(
                     address_path,
                     address,

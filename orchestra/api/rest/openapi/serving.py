@@ -3,10 +3,11 @@
 OpenAPI v2 is one document for all APIs. OpenAPI v3 has an index, and one document for each root: the path of
 an API version, such as `apis/apps/v1`. A document is built at its first request, and kept compressed until
 its kinds change. The APIs of APIServices (aggregated APIs) are merged into the v2 document, and their v3
-documents are proxied. `add_openapi` loads this module with the first request.
+documents are proxied. `add_openapi` in `__init__.py` loads this module with the first request.
 
-A `Resource` is a kind in one API version, and its attribute `stored` is that `Kind`. `Members` are the (name,
-JSON) entries of `paths` or `definitions`, with a None wherever their encoding may pause.
+A `Resource` is a kind in one API version. Its attribute `stored` is the `Kind`, which all of the kind's
+versions share. `Members` are the (name, JSON) entries of `paths` or `definitions`, with a None wherever their
+encoding may pause. `Steps` is a generator that yields wherever other tasks may run, and returns its result.
 """
 
 import asyncio
@@ -96,13 +97,18 @@ class OpenApi:
         self._sections.pop(kind, None)
 
     async def answer(self, call: RestCall) -> HttpResponse | None:
-        """Answers a GET of /openapi/v2, of the index /openapi/v3, or of a document that it lists."""
+        """Answers a GET of /openapi/v2, of the index /openapi/v3, or of a document that it lists.
+
+        Returns None if the response has already been streamed to the client.
+        """
         path = call.target.path.rstrip("/")
         media_type = _negotiate_media_type(call, (V2_PROTOBUF, _V2_PROTOBUF_LEGACY) if path == V2 else ())
-        # Wait until this master knows all CustomResourceDefinitions that have been stored so far.
+        # `defined` keeps the registry of kinds in step with the CustomResourceDefinitions. Wait until it has
+        # seen all that have been stored so far.
         await self._routes.defined.catch_up()
         if path == V2:
             fetched = [each for each in await self._aggregated_documents() if each.v2 is not None]
+            # `kinds.version` increases with each change of the registry.
             inputs = self._routes.kinds.version, *((each.root, each.v2_digest) for each in fetched)
             build = partial(self._build_v2, media_type, [each.v2 for each in fetched if each.v2])
             return await _send(call, await self._cached(media_type, inputs, build, self._v2_lock), media_type)
@@ -121,6 +127,7 @@ class OpenApi:
             case ["apis", group, version]:
                 service = await aggregator.find(group, version)
                 if service is not None:
+                    # The last argument answers instead if this is the metrics server and it is unreachable.
                     return await aggregator.forward(call, service, partial(self._answer_local_v3, root))
         return await self._answer_local_v3(root, call)
 
@@ -148,6 +155,7 @@ class OpenApi:
 
     async def _roots(self, group: str | None) -> Mapping[str, Sequence[RestRoute]]:
         """Returns the routes by root, of one group or of all."""
+        # `group_routes` sorts the routes by API group, and then by version.
         groups = group_routes(await self._routes.all(group)).values()
         return {root_of(routes[0].api_version): routes for each in groups for routes in each.values()}
 
@@ -163,6 +171,7 @@ class OpenApi:
 
     async def _build_v2(self, media_type: str, aggregated_apis: Sequence[AggregatedOpenApi]) -> _Compressed:
         """Builds the v2 document from the sections of the master's own kinds and of the aggregated APIs."""
+        # The protobuf writer is a subclass of the JSON writer.
         writer = V2JsonWriter() if media_type == formats.JSON else V2ProtobufWriter()
         # For each section, its routes grouped by API version. None stands for all built-in kinds.
         by_resource: dict[Resource | None, list[Sequence[RestRoute]]] = {None: []}
@@ -209,6 +218,7 @@ class OpenApi:
         cache = self._sections.setdefault(kind, {}) if kind is None or kind in self._routes.kinds else {}
         if (media_type, resource) not in cache:
             definitions = writer.definitions()
+            # The built-in kinds come first in the document. In JSON, each later section begins with a comma.
             is_first = resource is None
             names: list[str] = []
 
@@ -237,6 +247,7 @@ class OpenApi:
             async with lock:
                 if key not in documents or documents[key][0] != inputs:
                     documents[key] = inputs, await build()
+                    # The build leaves much garbage. This schedules its collection in a few seconds.
                     release_memory_soon()
         documents.move_to_end(key)
         while (

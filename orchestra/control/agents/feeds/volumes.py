@@ -1,8 +1,11 @@
-"""Sends each agent the PersistentVolumes and PersistentVolumeClaims that concern its node.
+"""Sends each agent (the node daemon) the PersistentVolumes and PersistentVolumeClaims that concern its node.
 
 These are the claims of the node's pods with their volumes, and the volumes that the node *holds*: those whose
 data, or a copy of it, is on the node's disk. `dispatcher.ObjectFeed` owns this feed, and reports the changes
 of pods to it. A claim's *key* is its namespace/name.
+
+Each connected agent has a *session*, whose *outbox* queues the updates (new, changed or removed objects) that
+are yet to be sent to it.
 """
 
 from collections import Counter
@@ -44,7 +47,7 @@ class VolumeFeed:
         return {_key(obj): encode_update(obj) for obj in found}
 
     def _claim_objects(self, key: str) -> list[storage.PersistentVolume | storage.PersistentVolumeClaim]:
-        """Returns the volumes that are bound to a claim or reserved for it, and then the claim itself."""
+        """Returns the volumes whose spec.claimRef names a claim, and then the claim itself."""
         claim = self._caches.claim(key)
         return [*self._caches.volumes_for(key), *([] if claim is None else [claim])]
 
@@ -54,6 +57,7 @@ class VolumeFeed:
             return set()
         if isinstance(obj, storage.PersistentVolumeClaim):
             return {pod.spec.nodeName for pod in self._caches.pods_using(claim_key(obj))}
+        # `reservation_key` is the key of the claim in the volume's spec.claimRef.
         pods = self._caches.pods_using(reservation_key(obj))
         return {pod.spec.nodeName for pod in pods}.union(holders(obj))
 
@@ -71,7 +75,10 @@ class VolumeFeed:
                 self._send(node, new, removed=False)
 
     def spec_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        """Handles a new or deleted pod: sends its claims and volumes, or removes those no longer needed."""
+        """Handles a pod that is new, deleted or has a changed spec.
+
+        Its node is sent the pod's claims and volumes, or told to remove those that it no longer needs.
+        """
         before = _claim_uses(old) if old is not None and old.spec.nodeName in self._claims else set()
         after = _claim_uses(new)
         for node, key in sorted(before ^ after):
@@ -98,4 +105,5 @@ def _claim_uses(pod: core.Pod | None) -> set[tuple[str, str]]:
 
 def _key(obj: ApiObject) -> Hashable:
     """Returns an object's outbox key. It has the name, not the uid: agents index these objects by name."""
+    # `number` is the kind's value in the API's protobuf enum of kinds.
     return kind_of(obj).number, obj.metadata.namespace, obj.metadata.name
