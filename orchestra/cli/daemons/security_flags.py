@@ -24,6 +24,7 @@ _DEFAULT_LIMITS = CallerLimits()
 _DEFAULT_AUDIT = AuditSettings()
 
 FLAGS = (
+    # The flag --insecure, which other commands have too.
     INSECURE,
     Flag(
         "token",
@@ -106,6 +107,7 @@ def apply_join_string(options: Any, given_flags: set[str]) -> JoinString | None:
         options.listen = options.listen.replace("127.0.0.1", "0.0.0.0")
     port = options.listen.rpartition(":")[2]
     if port.isdecimal() and int(port):
+        # Other masters connect to `peer_listen`. By default it is the port after the API's.
         options.peer_listen = options.peer_listen or f"{host_of(options.listen)}:{int(port) + 1}"
         if is_wildcard(options.listen) and not options.advertise:
             options.advertise = host_port(_own_host(options.join), int(port))
@@ -138,10 +140,12 @@ def with_security(settings: MasterSettings, options: Any, join: JoinString | Non
         raise UsageError(
             f"--token needs at least {_SECRET_CHARS_MIN} characters: make one with `openssl rand -hex 16`"
         )
-    # Imported here, so that `master.py` can first load the X.509 library in a faster way.
+    # Imported here, because this module imports `cryptography.x509` in full. `master.py` must first get the
+    # chance to import that library with a slow part left out.
     from orchestra.security.pki.certificates import alternative_name
 
     for name in options.tls_san:
+        # None means that it cannot be a subject alternative name: it is neither an IP address nor a DNS name.
         if alternative_name(name) is None:
             raise UsageError(
                 f'--tls-san takes IP addresses and DNS names in ASCII, without a port; got "{name}"'
@@ -167,6 +171,7 @@ def with_security(settings: MasterSettings, options: Any, join: JoinString | Non
         insecure=options.insecure,
         key_file=file_path(options.key_file, key_file.NAME),
         join_string=join,
+        # The masters that --initial-cluster lists authenticate each other with this at their first start.
         founding_token=secret,
         tls_names=tuple(options.tls_san),
         trusts_local=options.trust_local,

@@ -1,7 +1,8 @@
 """Waits until the nodes of a local cluster are Ready, and until they answer on a Service's NodePorts.
 
 A local cluster runs all its masters and nodes as processes on this machine. `orchestra up`, the tests and the
-benchmarks call these functions. Each of the cluster's "agents" runs the node of the same name.
+benchmarks call these functions. Each of the cluster's `agents` is a node daemon, like the kubelet, and has
+the name of its node.
 """
 
 import asyncio
@@ -36,13 +37,15 @@ async def wait_for_nodes(client: "Client", cluster: LocalCluster, show: Show) ->
     wanted = len(cluster.agents)
 
     def ready(nodes: "Mapping[str, core.Node]") -> bool:
+        # `is_ready` reads the Ready condition, of a node as well as of a pod.
         count = sum(is_ready(node) for node in nodes.values())
         show(f"{count} of {wanted} nodes are Ready")
         return count >= wanted
 
     show("waiting for the master" if len(cluster.masters) == 1 else "waiting for the masters")
     try:
-        # `cluster.failed` is set when so many masters have failed to start that no majority is left.
+        # Nodes have no namespace, hence the "". `cluster.failed` is set when so many masters have failed to
+        # start that no majority is left.
         await first_of(watch_objects_until(client, NODE, "", ready, READY_SECONDS), cluster.failed.wait())
         if cluster.failed.is_set():
             raise cluster.start_error()
@@ -73,7 +76,7 @@ async def wait_for_node_ports(
     A ready endpoint does not prove this, because the nodes may receive an EndpointSlice slightly later than a
     client does. Returns each node's address with each port.
 
-    Raises: OrchestraError after ROLLOUT_SECONDS.
+    Raises: OrchestraError after ROLLOUT_SECONDS, the time that clients also allow for a workload's rollout.
     """
     targets = [
         (cluster.address(agent), port.nodePort)

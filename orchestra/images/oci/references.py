@@ -10,6 +10,7 @@ from orchestra.images.oci.errors import FormatError
 DOCKER_HUB: Final = "docker.io"
 _NAME_LENGTH_MAX: Final = 255
 _PART: Final = r"[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*"
+# `lazy_pattern` is like `re.compile`, but compiles at the first use.
 _REPOSITORY: Final = lazy_pattern(rf"{_PART}(?:/{_PART})*")
 _LABEL: Final = r"[a-zA-Z0-9]+(?:-+[a-zA-Z0-9]+)*"
 _HOST: Final = lazy_pattern(rf"(?:{_LABEL}(?:\.{_LABEL})*|\[[0-9a-fA-F:]+\])(?::[0-9]{{1,5}})?")
@@ -19,8 +20,9 @@ _TAG: Final = lazy_pattern(r"\w[\w.-]{0,127}", re.ASCII)
 class Reference(NamedTuple):
     """A parsed image reference. It has a tag, a digest or both."""
 
-    # The registry, or "" if the reference names none. Such an image is looked up first in the masters'
-    # built-in registry, and then on Docker Hub, under the name that `qualified()` returns.
+    # The registry, or "" if the reference names none. Such an image is looked up first in the registry that
+    # is built into the masters (the control plane servers), and then on Docker Hub, under the name that
+    # `qualified()` returns.
     host: str
     repository: str
     tag: str = ""

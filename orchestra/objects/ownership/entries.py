@@ -1,7 +1,8 @@
 """The parsed form of metadata.managedFields, which records for server-side apply who owns which fields.
 
 `Entries` maps each `Owner` to its `ManagedEntry`. This module converts it from and to Kubernetes' messages,
-and has the operations on it that `updates` and `applies` share.
+and has the operations on it that `updates.py` (ordinary writes) and `applies.py` (server-side apply) share.
+A `FieldSet` is a set of field paths, held as nested dicts.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -31,6 +32,7 @@ class Owner(NamedTuple):
     subresource: str
 
     def __str__(self) -> str:
+        # The wording is that of Kubernetes' conflict messages. Encoding a name as JSON puts it in quotes.
         text = field_sets.canonical_json(self.manager)
         if self.subresource:
             text += f" with subresource {field_sets.canonical_json(self.subresource)}"
@@ -45,8 +47,8 @@ class ManagedEntry(NamedTuple):
     fields: FieldSet
     # When the owner last changed the object, in seconds since the epoch, or 0 if that is unknown.
     seconds: int = 0
-    # The entry's compressed form (see `packing`), if it is known. It saves compressing an unchanged entry
-    # again.
+    # The entry in the compressed form in which it is stored (see `packing.py`), if that is known. It saves
+    # compressing an unchanged entry again.
     piece: bytes = b""
 
     def with_fields(self, fields: FieldSet) -> "ManagedEntry":
@@ -113,6 +115,7 @@ def release_changed_fields(
         changes = changes_in(entry.api_version)
         if changes is None:
             continue
+        # `written` has the fields that the write adds or gives another value.
         taken = field_sets.intersection(changes.written, entry.fields)
         if taken:
             conflicts[owner] = taken

@@ -1,10 +1,10 @@
-"""A short-lived child process of the leader that talks to an ACME server (RFC 8555) with certbot's library.
+"""A short-lived child process that talks to an ACME server (RFC 8555) with certbot's library.
 
-It is a separate process because the library blocks, and its memory would otherwise stay in the master.
-`acme_client.py` starts it. Each line of input is JSON: the name of a method of `AcmeSession`, and its
-arguments. Each line of output has the method's `result`, or the fields of an `acme_client.AcmeError`. The
-ACME server is also called the authority. In error messages it is "it": the leader puts the server's name in
-front.
+The leader (the master that runs the controllers) starts it, in `acme_client.py`. It is a separate process
+because the library blocks, and its memory would otherwise stay in the master. Each line of input is JSON: the
+name of a method of `AcmeSession`, and its arguments. Each line of output has the method's `result`, or the
+fields of an `acme_client.AcmeError`. The ACME server is also called the authority. In error messages it is
+"it": the leader puts the server's name in front.
 """
 
 import contextlib
@@ -356,6 +356,7 @@ def _run_call(session: AcmeSession, method: str, arguments: dict[str, Any]) -> d
         return {"result": getattr(session, method)(**arguments)}
     except Exception as error:  # noqa: BLE001 - a wrong answer makes the library raise almost anything
         status = session.net.last_response.status_code or 0
+        # Whether the order has ended without a certificate, and cannot be resumed.
         is_over = isinstance(error, OrderFailed)
         message = str(error) if is_over else _error_text(error)
         if status >= 300 and not isinstance(error, OrderFailed | messages.Error):

@@ -1,12 +1,17 @@
 """Applies a desired configuration to the ingress proxy's HAProxy, without a reload whenever possible.
 
-This is the entry point of the package, and `pod.py` in the package above calls it. It compiles the routes
-into a plan, and has HAProxy validate the snippets (the lines that contain users' texts) and the certificates.
-It then updates the running HAProxy through its runtime API, or reloads it. In both cases it writes the files
-from which HAProxy would start again.
+The ingress proxy serves Ingresses and Gateways on a node. This module is the entry point of the package, and
+`pod.py` in the package above calls it. It compiles the routes into a plan (all parts of a configuration), and
+has HAProxy validate the certificates and the snippets, which are the configuration lines that contain text
+from users. It then updates the running HAProxy through its runtime API, or reloads it. In both cases it
+writes the files from which HAProxy would start again.
 
-A "backend key" identifies one of HAProxy's backends in a plan. `ProxyState.slots` maps it to the backend that
-serves it in the running configuration.
+The "state" (`ProxyState`) models what those files and the running HAProxy contain. A "backend key" identifies
+one of HAProxy's backends in a plan. `ProxyState.slots` maps it to the backend that serves it in the running
+configuration. A `Pem` is a certificate with its key, and a `Version` is HAProxy's major and minor version.
+
+"Scale to zero" means that a Service's workload is scaled to zero replicas while it gets no requests.
+HAProxy's request counters show whether such a Service is in use.
 """
 
 import asyncio
@@ -69,7 +74,10 @@ class HAProxyController:
         self._scale_to_zero_ports: dict[str, ServicePort] = {}
 
     def command(self) -> list[str]:
-        """Returns the command line. HAProxy runs in the foreground, logs to stdout, drains on SIGUSR1."""
+        """Returns the command line.
+
+        HAProxy runs in the foreground and logs to stdout. On SIGUSR1 it finishes open requests and exits.
+        """
         return command_line(self._program, self._folder.current)
 
     async def apply(self, desired: DesiredConfig) -> dict[str, str]:
@@ -78,7 +86,8 @@ class HAProxyController:
         When it returns, new requests are routed by the new configuration. It must also be called before
         HAProxy's first start.
 
-        Returns the reason for each rule or certificate that was left out, by Rule.source or Certificate.name.
+        Returns the reason for each routing rule or certificate that was left out. The key is the rule's
+        `source` or the certificate's `name`, as `routes_v1.proto` defines them.
         Raises: ProxyError, OSError.
         """
         # Copy the mappings, because threads read them while the caller may change its own.
@@ -88,6 +97,7 @@ class HAProxyController:
             dict(desired.certificates),
             dict(desired.endpoints),
         )
+        # `desired.sources` are the addresses from which the proxy connects to endpoints.
         desired = DesiredConfig(*tables, desired.sources, desired.scale_to_zero_ports)
         async with self._lock:
             await self._load()
@@ -130,8 +140,8 @@ class HAProxyController:
         slots = self._state.slots if self._state else {}
         names = {slots[key].name: port for key, port in self._scale_to_zero_ports.items() if key in slots}
         counted = await self._runtime_api.requests()
-        # A reload between the two queries makes the counts wrong. That is harmless, because a reload counts
-        # as use of every Service.
+        # A reload between the two queries makes the counts wrong. That is harmless, because the caller treats
+        # every Service as in use when the number of reloads has changed.
         reloads, old_worker_endpoints = await self._runtime_api.old_workers()
         requests: dict[ServicePort, tuple[int, int]] = {}
         for name, port in names.items():
@@ -173,6 +183,8 @@ class HAProxyController:
         running = await self._runtime_api.stamp()
         if self._state is None or running not in (None, self._stamp):
             return False
+        # This gives the next state and the runtime API commands that lead to it, or None if there are no such
+        # commands.
         if (advanced := await asyncio.to_thread(advance_state, self._state, plan)) is None:
             return False
         state, change = advanced

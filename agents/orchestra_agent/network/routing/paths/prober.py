@@ -1,8 +1,14 @@
 """Sends series of ICMP probes to other nodes and counts the replies, and replies to other nodes' probes.
 
-`checks.py` decides when to probe which path. A path leads from this node to one pod CIDR of another node, and
-its probes go to that node's gateway, which is the node's own address in the CIDR. `probes.py` explains the
-kinds of probes.
+`checks.py` decides when to probe which path. A path leads from this node to one pod CIDR of another node. The
+other node's gateway is its own address in that CIDR, and `path.address` is its InternalIP. `path.mtu` is the
+MTU of the device through which the packets leave. These kinds of probes (see `probes.py`) are used here:
+
+- AGENT_PING goes to the gateway along this node's routes, as pods' packets do.
+- TUNNEL_PING goes to the gateway through the VXLAN tunnel, regardless of the routes.
+- NODE_ADDRESS_PING goes to the InternalIP, outside the pod network.
+- USE_TUNNEL asks the other node to route through the tunnel.
+- AGENT_REPLY is the reply of the other node's agent to a ping. The kernel's reply is an exact echo instead.
 """
 
 import asyncio
