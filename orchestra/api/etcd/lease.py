@@ -1,4 +1,9 @@
-"""etcd's Lease service. A lease has a TTL, and the keys attached to it are deleted when it expires."""
+"""etcd's Lease service. A lease has a TTL, and the keys attached to it are deleted when it expires.
+
+A "member" is one server of the store's Raft group. `CALLER` holds the current request's caller. `right_to`
+returns the RBAC permission (`Attributes`) that a verb on a key needs. `right_to_overwrite` does so for a
+write that bypasses admission, and so requires cluster-admin for the keys of API objects.
+"""
 
 from collections.abc import Callable
 from functools import partial

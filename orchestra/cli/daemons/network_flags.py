@@ -1,7 +1,9 @@
 """The flags for the cluster's address ranges and DNS domain.
 
-`orchestra master` converts them to settings. `orchestra up` takes the same flags, and passes them on to the
-masters (control plane servers) that it starts. `options` has an attribute with the value of each flag.
+`orchestra master` converts them to settings. `orchestra up`, which runs a cluster on this machine, takes the
+same flags, and passes them on to the masters (control plane servers) that it starts. `options` has an
+attribute with the value of each flag. A flag's `check` validates a value that comes from a configuration file
+or an environment variable.
 """
 
 from collections.abc import Callable
@@ -54,6 +56,7 @@ def requested_ranges(options: Any) -> ranges.ClusterRanges:
         or "",
         pool,
     )
+    # The ranges must not overlap, and each IP family of the Services needs a range for pods.
     if why := ranges.range_conflict(requested):
         raise UsageError(why)
     return requested

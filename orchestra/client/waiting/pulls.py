@@ -55,6 +55,7 @@ class PullReporter:
             try:
                 async with client.watch("pods", namespace, labels=labels) as events:
                     async for event in events:
+                        # A bookmark has no object.
                         if event.obj is not None and event.type != "DELETED":
                             self.observe(event.obj, time.monotonic())
             except ApiError as error:

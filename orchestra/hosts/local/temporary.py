@@ -51,5 +51,6 @@ def _may_have_data(volume: Path) -> bool:
 if __name__ == "__main__":
     from orchestra_agent.network.rootless import user_namespace
 
+    # Enter a user namespace that owns the files in this data directory.
     user_namespace.enter_for(Path(sys.argv[1]))
     _remove(Path(sys.argv[1]), keeps_volumes=len(sys.argv) > 2)

@@ -10,8 +10,8 @@ from orchestra.aio.prometheus import Metrics
 from orchestra.master.processes.shared_state import CONTROLLERS, STORE
 
 # Metrics that describe the whole master are taken from one process. This maps a prefix of their names to that
-# process: STORE is the parent, and CONTROLLERS the child with the control plane. The first matching prefix
-# counts.
+# process: STORE is the parent process, which has the store, and CONTROLLERS is its child that runs the
+# controllers and the scheduler. The first matching prefix counts.
 _SOURCE_PROCESS_BY_PREFIX: Final = {
     "orchestra_store_unavailable": CONTROLLERS,
     "orchestra_store_": STORE,
@@ -32,6 +32,7 @@ def merge_metrics(scrapes: Mapping[str, Metrics]) -> Metrics:
     """
     merged = Metrics()
     for process, scrape in scrapes.items():
+        # `families` has the lines of Prometheus' text format, by the name of the metric.
         for name, lines in scrape.families.items():
             # The first two lines are "# HELP" and "# TYPE".
             head = lines[:2]

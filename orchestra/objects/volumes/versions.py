@@ -26,7 +26,7 @@ class Version(NamedTuple):
 
     # How often the volume's data was replaced, or moved to another node.
     generation: int
-    # How often the record of its snapshots and replica (`volumes.copies`) has changed.
+    # Rises with each change of the volume's list of snapshots, or of its replica (a copy on another node).
     serial: int
     # The capacity in bytes. A volume never shrinks, so a larger size is newer.
     size: int

@@ -1,6 +1,7 @@
-"""Runs admission webhooks and policies for CONNECT requests: exec, attach, portforward and proxy.
+"""Runs admission for CONNECT requests: exec, attach, portforward and proxy.
 
-The modules that register these REST routes for pods, Services and nodes wrap their handlers with it.
+That includes admission webhooks and ValidatingAdmissionPolicies. The modules that register these REST routes
+for pods, Services and nodes wrap their handlers with it.
 """
 
 from typing import Any, Final
@@ -32,11 +33,13 @@ def _connect_options(call: RestCall) -> dict[str, Any]:
     query = call.query
     subresource = call.target.subresource
     if subresource == "proxy":
+        # `path_suffix` is the part of the URL's path after "/proxy".
         return {"path": unquote(call.target.path_suffix)}
     if subresource == "portforward":
         ports = (each for text in query.all("ports") for each in text.split(","))
         return {"ports": [int(each) for each in ports if each.isdecimal() and len(each) < 6]}
     command = list(query.all("command")) if subresource == "exec" else []
+    # `query.flag` is true if the parameter is present with any value except 0 and false.
     return {
         **{each: query.flag(each) for each in _FLAGS},
         "container": query.text("container"),

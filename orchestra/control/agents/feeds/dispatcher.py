@@ -1,15 +1,20 @@
-"""The leader's main feed: turns changes of pods, Services and EndpointSlices into updates for agents.
+"""Turns changes of pods, Services and EndpointSlices into updates for the nodes' agents.
 
-`hub.AgentHub` owns it. An *update* is an object or its removal, encoded for an agent's outbox. A pod goes
-only to the agent of its node, after the NetworkPolicies, volumes, ConfigMaps and Secrets that it needs; this
-module drives the feeds for those. Services, EndpointSlices and the nodes' pod CIDRs go to every agent,
-through `Rounds`, which limits the rate in a large cluster. A *session* is the connection to one agent.
+`hub.AgentHub` owns it, and it sends updates while this master is the leader (the master that runs the
+controllers). An *update* is an encoded object or its removal, and a *feed* produces the updates for some
+kinds. A *session* is the connection to one agent, and its *outbox* is the queue of updates for that agent.
+
+A pod goes only to the agent of its node, after the NetworkPolicies, volumes, ConfigMaps and Secrets that it
+needs; this module drives the feeds for those. Services, EndpointSlices and the nodes' pod CIDRs go to every
+agent. `Rounds` collects their changes, and sends them to all agents in batches, called *rounds*, at a limited
+rate.
 
 Before a pod is sent, `for_agent` replaces its token volume by automountServiceAccountToken, and
 `pod_for_node` converts the times in its status to the node's clock.
 
 The feed also starts the *drain* of each terminating pod: the wait until no node routes new connections to the
-pod, after which its agent may stop it (see `drains.py`).
+pod, after which its agent may stop it (see `drains.py`). A drain also ends at a deadline. A *stand-in* is a
+terminating pod that goes on serving a Service without ready endpoints, until its replacement is ready.
 """
 
 from collections.abc import Callable, Hashable, Iterable
@@ -27,7 +32,7 @@ from orchestra.control.agents.feeds.volumes import VolumeFeed
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
 from orchestra.control.controllers.network.plans.service_selectors import ServiceSelectorIndex
-from orchestra.control.controllers.plans import pods as podq
+from orchestra.control.controllers.plans import pods as pod_plans
 from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.objects.kinds import (
     DEPLOYMENT,
@@ -190,6 +195,7 @@ class ObjectFeed:
         session = self._sessions.get(pod.spec.nodeName)
         awaits_slice = self._needs_slice_update(pod)
         if session is not None:
+            # If the agent has already reported that the pod has stopped, this removes the pod.
             session.pod_reports.pod_stopping(pod)
         # Agents that have not connected to this leader yet may still route to a pod that was already
         # terminating, so its drain lasts until the deadline.
@@ -210,7 +216,8 @@ class ObjectFeed:
         ready, a Service selects it, and no slice lists it yet as either ready or terminating.
         """
         uid = pod.metadata.uid
-        if self._drain_notifier.drains.is_listed(uid) or not podq.is_ready(pod) or not pod.status.podIP:
+        # `is_listed` means that a slice has the pod as a ready endpoint, or that it is a stand-in.
+        if self._drain_notifier.drains.is_listed(uid) or not pod_plans.is_ready(pod) or not pod.status.podIP:
             return False
         if self._slices.by_index(_BY_TERMINATING_POD, uid):
             return False
@@ -228,6 +235,7 @@ class ObjectFeed:
     def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
         # A pod gets environment variables for the Services of its namespace and for default/kubernetes, so a
         # changed Service must reach a node before these pods.
+        # `latest` returns `new`, or `old` after a deletion.
         service = latest(old, new)
         namespace = service.metadata.namespace
         name = service.metadata.name
@@ -238,12 +246,13 @@ class ObjectFeed:
     ) -> None:
         service = next(iter(service_of(latest(old, new))), "")
         stand_ins = set() if ready_uids(new) else self._stand_ins(service)
-        # This precedes _send_to_all(), so that the update is sent with the version of the drains that
-        # includes this change.
+        # The drains count the changes of EndpointSlices, and agents acknowledge the count that is sent with
+        # an update. So this change must be counted before _send_to_all(). `drained` has the finished drains.
         drained = self._drain_notifier.drains.slice_changed(old, new, service, stand_ins)
         self._send_to_all(old, new)
         if new is not None and WAKES in new.metadata.annotations:
             # The Service can scale to zero, so agents may be holding connections until it has an endpoint.
+            # Send the change at a higher rate than usual.
             self._rounds.expedite()
         self._drain_notifier.notify(drained)
 
@@ -280,6 +289,7 @@ class ObjectFeed:
         `precedes` is the namespace whose pods must not reach their nodes before this change, or ALL_PODS.
         """
         obj = latest(old, new)
+        # `number` is the numeric id of the kind.
         key = kind_of(obj).number, obj.metadata.namespace, obj.metadata.name
         if new is None:
             self._rounds.remove(key, encode_update(obj, removed=True), precedes)

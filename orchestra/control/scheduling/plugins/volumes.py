@@ -3,6 +3,9 @@
 `volume_constraints.py` computes the constraints from the pod's claims, and the scheduler stores them in
 `PodShape.volume_nodes`, each as (names of the allowed nodes, rejection reason for all other nodes). They
 differ from pod to pod, so SchedulingCycle calls these functions directly and does not cache their results.
+
+A `PodShape` has the fields of a pod that affect scheduling. A `NodeSet` is an integer with one `bit` for each
+node.
 """
 
 from collections.abc import Iterator

@@ -4,7 +4,12 @@
 context variable `CALLER`. The `Gate` is the master's access control, and provides its authorizer, limits and
 audit log. A right is one verb on one resource, expressed as `Attributes`.
 
-`request.run_pure_step` runs a function without side effects, in a thread if the request's object is large.
+A plugin's class attributes, or its method `wants`, select the writes that it sees. `mutate` runs in the
+mutating phase of admission, and `admit` in the validating phase. `request.run_pure_step` runs a function
+without side effects, in a thread if the request's object is large.
+
+The authorizer has informer caches (`cache`), and its `catch_up` waits until they are current.
+`with_expanded_fields` converts an object's managedFields from their compact stored form to Kubernetes' form.
 """
 
 import asyncio
@@ -77,6 +82,7 @@ def caller_plugins(gate: Gate, store: EncryptedStore) -> tuple[Plugin[Any], ...]
         RightToCreate(gate, store),
         CallerObjectLimit(gate, store),
         NoEscalation(gate, store),
+        # The writer of a ValidatingAdmissionPolicy or its binding must be allowed to read its parameters.
         ReadableParameters(gate),
         TrustBundleAttest(gate, store),
         SigningRequests(gate, store),
@@ -95,16 +101,19 @@ def calling_author(gate: Gate, store: EncryptedStore) -> Author:
             caller.add_audit_annotation(key, value)
 
     user = caller.user
+    # `seconds_left` returns the time until the call's deadline.
     return Author(user.name, user.groups, user.uid, user.extras, annotate, caller.seconds_left)
 
 
 def _audits_objects(gate: Gate, store: EncryptedStore, kind: Kind) -> bool:
     """Whether the audit log gets the contents of a kind's objects. It never gets encrypted ones."""
+    # REQUEST is the audit level that includes the bodies of requests.
     return gate.audit.level == REQUEST and not store.encrypts(kind)
 
 
 class _CallerPlugin(Plugin[Any]):
     operations: ClassVar[Collection[Operation]] = (CREATE, UPDATE)
+    # The plugin is skipped for Orchestra's own writes, such as those of controllers.
     needs_caller = True
 
     def __init__(self, gate: Gate, store: EncryptedStore) -> None:
@@ -171,7 +180,8 @@ class RightToCreate(_CallerPlugin):
 
     async def admit(self, request: Request) -> None:
         caller = CALLER.get()
-        # A request may use another API version or group of the stored kind, and is authorized for that one.
+        # A request may use another API version or group (`view`) than the stored kind, and is authorized for
+        # the one that it uses.
         form = request.write_options.view or request.kind
         if not caller.user.is_superuser:
             await caller.require(
@@ -248,7 +258,8 @@ class NoEscalation(_CallerPlugin):
             return
         role = self._gate.authorizer.role_of(new)
         if role is None and request.dry_run:
-            # The same dry run may also create the role, which is then not stored.
+            # The same dry run may also create the role, which is then not stored. The client sends such
+            # "planned" objects along with the request.
             role = request.write_options.planned_object(
                 roles, new.metadata.namespace if roles.namespaced else "", name
             )
@@ -299,7 +310,6 @@ def _changes_only_ownership(new: ApiObject, old: ApiObject | None) -> bool:
     for obj in (new, old):
         for field in ("finalizers", "ownerReferences", "managedFields"):
             obj.metadata.ClearField(field)
-    # `with_expanded_fields` converts the objects from their stored form to the form that the API serves.
     return bool(with_expanded_fields(new) == with_expanded_fields(old))
 
 
@@ -320,6 +330,7 @@ class SigningRequests(_CallerPlugin):
     subresources = None
 
     async def admit(self, request: "Request[certificates.CertificateSigningRequest]") -> None:
+        # This also writes the caller's identity into a new CertificateSigningRequest.
         if why := await review_request(request.obj, request.old, request.subresource):
             raise request.forbidden(why)
 

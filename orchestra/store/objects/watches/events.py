@@ -59,8 +59,8 @@ class ObjectEvent(Generic[ObjectT_co]):
         # A cache for the gRPC and REST APIs: the event as they have encoded it for a client, under a key of
         # their choice.
         self.forms: dict[Hashable, bytes] = {}
-        # A cache of the event converted to other API versions of a custom kind. The key is the `serial`
-        # number that identifies such a version.
+        # A cache of the event converted to other API versions of a custom kind, by a number that is unique
+        # to each such version.
         self.versions: dict[int, ObjectEvent] | None = None
         self._kind = kind
         self._decoder = decoder
@@ -90,6 +90,7 @@ class ObjectEvent(Generic[ObjectT_co]):
     def encoded(self) -> bytes:
         """Returns `obj` as protobuf bytes for a client."""
         if self._encoded is None:
+            # This sets metadata.resourceVersion in the stored bytes.
             self._encoded = with_revision(self._kind, self._key, self._value, self.revision)
         return self._encoded
 

@@ -1,6 +1,7 @@
 """Creates the stdin, stdout and stderr of containers, and of commands in them: pipes, or a terminal.
 
-The "inner" ends belong to the new process, and the "outer" ends to its parent, the spawner.
+A "command" is executed in a running container: for `kubectl exec`, a probe or a hook. The "inner" ends belong
+to the new process. The "outer" ends belong to the spawner, the parent process of all containers on a node.
 """
 
 from __future__ import annotations
@@ -118,16 +119,16 @@ def _terminal_in(root: str) -> tuple[int, int]:
 def for_command(config: ProcessConfig, streams: StreamSettings | None, root: str) -> Stdio:
     """Creates the standard streams of a command in a container whose root directory is `root`.
 
-    Without `streams`, the spawner collects the output. For a terminal, this adds TERM to the environment.
-    Raises: OSError.
+    `streams` has the options of an interactive command. Without it, the spawner collects the output. For a
+    terminal, this adds TERM to the environment. Raises: OSError.
     """
     if streams is None:
         return _one_pipe()
     if streams["tty"]:
         config["env"] = {"TERM": "xterm", **config["env"]}
         if config["security"] and config["security"]["of_image"]:
-            # The container runs an image. There, containerd overrides the container's own value, which is
-            # often "dumb".
+            # The container runs an image, and not the node's own programs. Like containerd, override the
+            # container's own TERM, which is often "dumb".
             config["env"]["TERM"] = "xterm"
         return _terminal(streams["rows"], streams["columns"], root)
     return _pipes(stdin=streams["stdin"], large=True)

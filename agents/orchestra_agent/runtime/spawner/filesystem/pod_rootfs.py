@@ -39,18 +39,20 @@ class PodRootfs(Serializable):
         self.files: list[str] = []
         # hostIPC: whether containers get the node's /dev/shm instead of the pod's.
         self.host_ipc = False
-        # Whether /sys has to show the pod's network devices instead of the node's.
+        # Whether the pod has its own network namespace, so that /sys has to show its devices, not the node's.
         self.own_network = False
 
     @classmethod
     def empty(cls) -> Self:
+        """Returns an object with default values, into which a handed-over state can be loaded."""
         return cls("", "")
 
     @classmethod
     def make(cls, node: NodeRootfs, name: str, files: Mapping[str, str]) -> Self:
         """Mounts the pod's tmpfs, and writes its own files there, such as /etc/hosts.
 
-        `files` maps the path of each to its text. Raises: OSError.
+        `node` has what the root file systems of all containers share, including the spawner's `directory`.
+        `files` maps the path of each file to its text. Raises: OSError.
         """
         self = cls(name, f"{node.directory}/pods/{name}")
         os.mkdir(self.path)
