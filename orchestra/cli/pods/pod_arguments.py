@@ -32,7 +32,7 @@ from orchestra.pb import core
 if TYPE_CHECKING:
     from orchestra.client import Client
 
-DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
+DEFAULT_CONTAINER_ANNOTATION = "kubectl.kubernetes.io/default-container"
 
 
 async def selected_pods(client: "Client", obj: ApiObject) -> list[core.Pod]:
@@ -113,7 +113,7 @@ def container_named(session: Session, pod: core.Pod, requested: str) -> str:
         if requested not in regular and requested not in dict(others):
             raise OrchestraError(f"container {requested} not found in pod {pod.metadata.name}")
         return requested
-    default = pod.metadata.annotations.get(DEFAULT_CONTAINER, "")
+    default = pod.metadata.annotations.get(DEFAULT_CONTAINER_ANNOTATION, "")
     if default in regular:
         return default
     listed = regular + [f"{name} ({what})" for name, what in others]

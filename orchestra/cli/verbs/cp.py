@@ -2,6 +2,8 @@
 
 Like `kubectl cp`, it runs `tar` in the container through exec. The local archive code blocks, so it runs in a
 thread. An "exchange" is the client's bidirectional stream to a command in a container.
+
+A `Session` is one run of a command: its flags' values (`options`), its `arguments`, and its API client.
 """
 
 import asyncio
@@ -171,6 +173,7 @@ async def _upload(session: Session, source: Path, container: _ContainerCommands,
     words = ["--no-same-permissions", "--no-same-owner", "-m"] if session.options.no_preserve else ["-p"]
     unpacking = container.tar(*words, "-xf", "-", "-C", folder or ".", stdin=True)
     warn = _thread_safe_warn(session)
+    # `pack` writes the source as a tar archive, under `name`. With `holes`, sparse files stay sparse.
     await _run_with_input(unpacking, lambda stream: pack(source, name, stream, warn, holes=has_gnu_tar))
 
 
@@ -192,6 +195,7 @@ async def _run_with_input(command: Exchange, write_input: Callable[[_BlockingStr
             except _CommandExited:
                 # finish() raises the error of the command.
                 pass
+            # This closes the command's standard input.
             await exchange.end()
             await finishing
         finally:
@@ -218,7 +222,7 @@ async def _download(session: Session, container: _ContainerCommands, path: str, 
 
 
 def _unpack(stream: _BlockingStream, name: str, target: Path, warn: Callable[[str], None]) -> int:
-    """Unpacks the archive from the container, and returns the number of its entries."""
+    """Unpacks the archive's entries below `name` to `target`, and returns their number."""
     import tarfile
 
     try:
@@ -250,13 +254,15 @@ async def _cp(session: Session) -> int:
     try:
         pod, _ = await pod_named(session, remote.pod)
     except NotFound as error:
-        # A user who types `deploy/web:/tmp` means a workload, but `deploy` is parsed as a namespace.
+        # A user who types `deploy/web:/tmp` means a workload, but `deploy` is parsed as a namespace. So the
+        # error gets an explanation if the namespace is also a name of a built-in kind.
         if kind_named(remote.namespace) is None:
             raise
         raise OrchestraError(
             f'{error.message}: "{remote.namespace}/{remote.pod}" is the pod "{remote.pod}" in the namespace '
             f'"{remote.namespace}"; name one pod'
         ) from None
+    # Without -c, `container_named` returns the pod's default or first container.
     container = _ContainerCommands(session, pod, container_named(session, pod, session.options.container))
     try:
         if source.pod:

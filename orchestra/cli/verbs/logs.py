@@ -1,4 +1,8 @@
-"""Implements `orchestra logs`, which prints or follows the output of containers, like `kubectl logs`."""
+"""Implements `orchestra logs`, which prints or follows the output of containers, like `kubectl logs`.
+
+A `Session` is one run of a command. It has the flags' values (`options`), the names of the flags that the
+user has typed (`given_flags`), and the API client. Its `warn` and `warn_all` print lines on standard error.
+"""
 
 import asyncio
 from collections.abc import Sequence
@@ -9,7 +13,12 @@ from orchestra.base.records import dataclass
 from orchestra.cli.command import Command
 from orchestra.cli.errors import format_error
 from orchestra.cli.flags import SELECTOR, Flag
-from orchestra.cli.pods.pod_arguments import DEFAULT_CONTAINER, no_pods_error, object_named, selected_pods
+from orchestra.cli.pods.pod_arguments import (
+    DEFAULT_CONTAINER_ANNOTATION,
+    no_pods_error,
+    object_named,
+    selected_pods,
+)
 from orchestra.cli.session import Session
 from orchestra.cli.standard_output import ByteWriter
 from orchestra.objects.kinds import CRON_JOB, JOB, POD
@@ -58,7 +67,7 @@ def _line_range(session: Session) -> _LineRange:
         raise UsageError(f"--since-time: {error}") from None
     seconds = None
     if "since" in session.given_flags:
-        # Rounded up to whole seconds, so that no line is missing.
+        # The flag's value is in seconds. It is rounded up to a whole number, so that no line is missing.
         seconds = -(-int(options.since * 1000) // 1000)
         if seconds <= 0:
             raise UsageError("--since must be greater than 0")
@@ -84,11 +93,13 @@ async def _find_pods(session: Session) -> tuple[list[core.Pod], list[str]]:
     if kind in (JOB, CRON_JOB):
         from orchestra.client.waiting.jobs import newest_job, pods_with_logs
 
+        # `JOB.message` is the protobuf class of Jobs.
         job = (
             obj
             if isinstance(obj, JOB.message)
             else await newest_job(session.client, cast("batch.CronJob", obj))
         )
+        # These are the Job's pods, its latest attempt first. The call waits for a pod that is about to start.
         pods = await pods_with_logs(session.client, job)
         if pods:
             # A container that could not start has an empty log, which would not show the reason.
@@ -119,7 +130,7 @@ def _choose_containers(session: Session, pod: core.Pod, container_name: str) -> 
             raise OrchestraError(f"container {container_name} is not valid for pod {pod.metadata.name} "
                                  f"(it has: {', '.join(names)})")  # fmt: skip
         return [container_name]
-    default = pod.metadata.annotations.get(DEFAULT_CONTAINER, "")
+    default = pod.metadata.annotations.get(DEFAULT_CONTAINER_ANNOTATION, "")
     if default in regular:
         return [default]
     if len(regular) + len(init) > 1:
@@ -174,6 +185,7 @@ async def _logs(session: Session) -> int:
             f"{options.max_log_requests}, use --max-log-requests to increase the limit"
         )
     prefixed = options.prefix or options.all_pods
+    # The writer passes the log's bytes to standard output, which is a text stream.
     sink = ByteWriter(session.out)
     if options.follow and len(sources) > 1:
         return await _follow_all(session, sink, sources, line_range, prefixed)
@@ -233,6 +245,7 @@ COMMANDS = (
             ),
             Flag("prefix", "Print the pod and the container before each line.", type="bool"),
             Flag("previous", "Print the log of the container's previous run.", "p", type="bool"),
+            # This is the flag -l, or --selector.
             SELECTOR,
             Flag("since", "Only lines newer than a duration (5s, 2m, 3h).", type="duration"),
             Flag("since-time", "Only lines newer than a time (RFC 3339)."),

@@ -1,8 +1,9 @@
 """Maintains this master's own entry in the member list of the Raft group.
 
-`embedded_backend.py` runs three tasks from here: `publish` updates the master's addresses, `promote` turns it
-from a learner into a voter after a join, and `watch_removal` notices that it has been removed. Hello is the
-RPC that asks another master for its identity and its list of members.
+`embedded_backend.py`, which starts the master's built-in store, runs three tasks from here: `publish` updates
+the master's addresses, `promote` turns it from a learner into a voter after a join, and `watch_removal`
+notices that it has been removed. Hello is the RPC that asks another master for its identity and its list of
+members. A *peer address* is where the other masters reach a member's Raft port.
 """
 
 import asyncio
@@ -29,7 +30,11 @@ CHECK_REMOVED_BACKOFF_MS = (500, 5_000)
 
 
 class OwnMember:
-    """The tasks that maintain this master's membership."""
+    """The tasks that maintain this master's membership.
+
+    `member` is this master's running replica of the store. Its `member_id` is a string of hexadecimal digits;
+    `hex_id` converts the numeric ids of the member list and of Hello to that form.
+    """
 
     def __init__(self, settings: MasterSettings, member: Member, ask_hello: AskHello) -> None:
         self._settings = settings
@@ -42,7 +47,11 @@ class OwnMember:
         )
 
     async def publish(self, api_address: str, etcd_address: str) -> None:
-        """Writes this master's addresses to the membership, and retries until that is done."""
+        """Writes this master's addresses to the membership, and retries until that is done.
+
+        `etcd_address` is where this master serves etcd's API, or "" if it does not.
+        """
+        # The master's own peer address, according to its settings.
         peer = self._settings.peer_advertise
         backoff = Backoff(*PUBLISH_BACKOFF_MS)
         logged = ""
@@ -132,6 +141,8 @@ class OwnMember:
             [at for addresses in others for at in addresses], cluster=member.cluster_id
         )
         for answer in answers.values():
+            # `member` is the id of the master that answers, and `leader` that of the Raft leader that it
+            # knows, or 0. `configuration` is its list of members.
             if isinstance(answer, ApiError) or not answer.leader or answer.leader != answer.member:
                 continue
             if own not in configuration_from_wire(answer.configuration).all_members:

@@ -1,7 +1,9 @@
 """Gives the child processes of a master access to the key-value store in the parent process.
 
-`LinkedStore` implements the `Store` interface in a child, by calls over the link (`link.py`). `StoreService`
-answers them in the parent.
+`LinkedStore` implements the `Store` interface in a child, and `StoreService` answers its calls in the parent.
+They talk over the *link* (`link.py`), a socket pair for remote procedure calls: `call` waits for a result,
+`notify` does not, and `open_stream` iterates over a generator in the other process. The link sends all
+messages of one event loop iteration together, as a *frame*.
 
 A reader of a watch must know up to which revision it has seen all events, even if none matched. So whenever
 the revision has changed, the parent's next frame carries a trailer: the revision, and the numbers of the
@@ -59,6 +61,7 @@ class StoreService:
         self._revision = revision
         # The revision in the last trailer.
         self._trailer_revision = 0
+        # The link calls this for each frame that it sends.
         link.make_trailer = self._make_trailer
         revision.set(store.revision)
 
@@ -154,12 +157,14 @@ class LinkedWatch:
         self._link = link
         self._number = number
         self._batches = batches
+        # The revision up to which the reader has received all matching events.
         self._delivered = delivered
 
     @property
     def read_revision(self) -> int:
         """Every matching event up to this revision has been delivered."""
         revision, caught_up_watches = self._store.trailer
+        # `has_item` means that a batch has arrived which the reader has not taken yet.
         if revision > self._delivered and not self._batches.has_item and self._number in caught_up_watches:
             self._delivered = revision
         return self._delivered

@@ -2,6 +2,9 @@
 
 A ValidatingAdmissionPolicyBinding activates a policy for a set of requests, and supplies its parameters. The
 base class in `strategy.py` documents each attribute and hook of a strategy.
+
+The module `webhooks` has the defaults and the checks for `matchResources`, since admission webhooks match
+requests by the same rules. `names` has syntax checks for names, which `FieldErrors.check` applies to a value.
 """
 
 from orchestra.objects import names
@@ -27,6 +30,7 @@ class PolicyBindingStrategy(Strategy[Binding]):
 
     update_requires_resource_version = True
     columns = ("NAME", "POLICYNAME", "PARAMREF", "AGE")
+    # The descriptions of the fields, for `orchestra explain`.
     docs = ADMISSION_DOCS
 
     def set_defaults(self, obj: Binding) -> None:
@@ -42,8 +46,10 @@ class PolicyBindingStrategy(Strategy[Binding]):
         path = "spec.validationActions"
         actions = set[str]()
         check_not_empty(errors, path, spec.validationActions, "at least one validation action is required")
+        # An action's path is that of the list, followed by its index.
         for action_path, action in with_paths(path, spec.validationActions):
             check_supported(errors, action_path, action, ("Audit", "Deny", "Warn"))
+            # This reports an action that is already in `actions`, and adds it to that set.
             errors.unique(action_path, action, actions)
         if {"Deny", "Warn"} <= actions:
             errors.invalid(path, list(spec.validationActions), "must not contain both Deny and Warn")

@@ -3,7 +3,8 @@
 A hostPort applies to every address of the machine, and the nftables rules see a packet before any socket
 does. So a pod would get the clients of a local resolver or database that has the same port number. This
 module finds such programs, and adds a frontend (an address, protocol and port) for each of them that is
-exempt from translation. `PodLinks` passes it the hostPorts.
+exempt from translation. `PodLinks`, which manages the pods' part of the node's network, passes it the
+hostPorts.
 """
 
 import asyncio
@@ -29,7 +30,10 @@ _LOCALHOST: Final = IPv4Address("127.0.0.1")
 
 
 class LoopbackExemptions:
-    """Exempts a loopback address from the NAT rules if a program listens there on a hostPort's number."""
+    """Exempts a loopback address from the NAT rules if a program listens there on a hostPort's number.
+
+    `rules` writes the nftables rules of Services and hostPorts to the kernel.
+    """
 
     def __init__(self, rules: KernelServices) -> None:
         self._rules = rules
@@ -58,6 +62,8 @@ class LoopbackExemptions:
         """Updates the exemptions from the listening sockets. They take effect when the rules next sync."""
         sockets = await asyncio.to_thread(listening_sockets) if self._host_ports else ()
         published = {port for ports in self._host_ports.values() for port in ports}
+        # A target says where a frontend's connections go. One of the rank EXEMPT leaves them untranslated,
+        # and takes precedence over a hostPort's target for the same frontend.
         exempt = {
             frontend: NatTarget(Rank.EXEMPT)
             for frontend in filter(None, map(_loopback_frontend, sockets))
@@ -65,7 +71,8 @@ class LoopbackExemptions:
         }
         if exempt != self._exempt:
             self._exempt = exempt
-            # The callback gets the node's address ranges. Without an IPv4 range, nothing needs an exemption.
+            # This replaces the set of frontends named "loopback". The callback gets the node's address
+            # ranges. Without an IPv4 range, nothing needs an exemption.
             self._rules.set_extra_frontends("loopback", lambda layout: exempt if layout.family(4) else {})
 
 
@@ -74,6 +81,7 @@ def _loopback_frontend(listening: ListeningSocket) -> NatFrontend | None:
 
     IPv6 needs no exemption, because hostPorts never apply to ::1.
     """
+    # A socket that is bound to a wildcard address also listens on 127.0.0.1.
     ip = _LOCALHOST if listening.listens_on(str(_LOCALHOST)) else parse_ip(listening.address)
     if ip is None or ip.version != 4 or not ip.is_loopback:
         return None

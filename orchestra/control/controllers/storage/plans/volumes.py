@@ -6,9 +6,11 @@ A missing claim is not enough to erase a volume's data, because the store may ha
 backup or from saved manifests. Data is erased only if the volume has a record of its claim's deletion, or is
 being deleted itself.
 
-To erase a volume, the plan sets the annotation `ERASE`. The volume's *holders* are the nodes that have its
-data or a copy of it, in its *home* folder. Each holder that has erased its files is added to the annotation
+To erase a volume, the plan "marks it for erasure": it sets the annotation `ERASE` to the volume's uid. The
+volume's *holders* are the nodes that have its data or a copy of it, in its *home* folder below the agent's
+data directory. Each holder that has erased its files is added to the list of nodes in the annotation
 `ERASED_ON`. A volume *is provisioned* if Orchestra's built-in provisioner has created it.
+`VOLUME_PROTECTION` is the finalizer kubernetes.io/pv-protection.
 """
 
 from collections.abc import Collection
@@ -109,7 +111,8 @@ def _why_kept(volume: storage.PersistentVolume) -> str:
 
 
 def _location_phrase(volume: storage.PersistentVolume) -> str:
-    """Returns the end of a sentence with the location of the data, or "" for a user's own volume."""
+    """Returns the end of a sentence with the location of the data, or "" if the volume is not provisioned."""
+    # This is the node in a provisioned volume's node affinity.
     node = volumes.node_of(volume)
     return f" in {volumes.home_of(volume)} on node {node}" if node else ""
 
