@@ -3,10 +3,14 @@
 It is the gRPC counterpart of Kubernetes' REST API, and any master (control-plane server) serves it. The
 ObjectStore implements the semantics. Each handler first gets the `ObjectRepresentation` of the request's
 kind, which hides the differences between built-in and custom kinds. Its `version`, which the store calls the
-`form`, is the requested API version of a custom kind, or None for a built-in kind.
+`form`, is the requested API version of a custom kind, or None for a built-in kind. Its `convert_items`
+converts encoded objects from the store's encoding to that of responses, and its `effective_namespace` is ""
+for a cluster-scoped kind.
 
 Most handlers return encoded responses, which `wire.py` assembles from the stored bytes without decoding them.
-A *revision* is the store's change counter, which clients see as a resourceVersion.
+An `api.Object` is a protobuf oneof that holds an object of any kind. `wrap` puts an object into one, and
+`envelope` does the same with encoded bytes. A *revision* is the store's change counter, which clients see as
+a resourceVersion.
 """
 
 import asyncio
@@ -78,7 +82,8 @@ class ObjectsService:
         return self.open_watches.count
 
     async def Kinds(self, request: api.KindsRequest, context: Context) -> api.KindsResponse:
-        # Wait for CustomResourceDefinitions that were just written through another master.
+        # `defined` keeps the registry of kinds in step with the CustomResourceDefinitions. Wait until it has
+        # seen those that were just written through another master.
         await self._objects.defined.catch_up()
         kinds, token = page_of((await served_kinds(self._objects.kinds, request)).kinds, request)
         return api.KindsResponse(kinds=kinds, continue_token=token)
@@ -120,6 +125,7 @@ class ObjectsService:
         revision = parse_resource_version(request.resource_version)
         bytes_max = OWN_CLIENT_WATCH_BYTES_MAX if _is_own_client(context) else PAGE_BYTES_MAX
         encoder = _WatchEncoder(request.allow_bookmarks, initial=revision == 0, bytes_max=bytes_max)
+        # This raises Expired if the caller may not see the changes after that revision.
         await self.open_watches.check_start(
             representation.kind, representation.effective_namespace(request.namespace), revision
         )
@@ -188,6 +194,8 @@ class ObjectsService:
         if not request.field_manager:
             raise BadRequest("a patch of the type APPLY needs a field_manager")
         await representation.check_patch(request)
+        # A patch that takes much work to decode is decoded in a thread. The work is measured in bytes of
+        # text.
         is_long = estimate_work_bytes(request.patch) > OFFLOAD_THRESHOLD_BYTES
         manifest = await compute_in_thread_if(is_long, partial(parse_patch, request.patch), "decoding")
         applied, _ = await self._objects.server_apply(
@@ -216,6 +224,7 @@ class ObjectsService:
 
     async def Delete(self, request: api.DeleteRequest, context: Context) -> bytes:
         representation = await representation_for(self._objects, "Delete", request)
+        # `removed` is False if the object is only marked for deletion, for its finalizers or grace period.
         deleted, removed = await self._objects.delete(
             representation.kind,
             representation.effective_namespace(request.namespace),
@@ -223,6 +232,7 @@ class ObjectsService:
             _delete_options(request),
             write_options=representation.write_options(request),
         )
+        # A caller that may delete a Secret, but not read it, gets only its name, namespace and UID.
         deleted = await redact_deleted_secret(representation.kind, deleted)
         return wire.response_with_object(
             await representation.encode_write_result(deleted), api.DeleteResponse(removed=removed)
@@ -238,6 +248,7 @@ class ObjectsService:
             write_options=ObjectRepresentation(POD).write_options(request),
         )
         pod = await redact_unless_readable(POD, pod)
+        # The store keeps metadata.managedFields compressed, and `with_expanded_fields` decompresses them.
         return api.DeleteResponse(object=wrap(with_expanded_fields(pod)), removed=removed)
 
     async def DeleteCollection(
@@ -314,6 +325,7 @@ class _WatchEncoder:
             entries.append(entry)
             size += len(entry)
             last_revision = event.revision
+        # `initial_end` marks the batch that completes the initial list.
         if batch.initial_end:
             self._is_in_initial_list = False
         if not entries and not batch.initial_end and not self._is_bookmark_due():

@@ -4,6 +4,11 @@ A backup file begins with a snapshot of the Raft-replicated key-value store of t
 servers). Its "annex" follows, with the images of the masters' registry and the data of persistent volumes.
 The "keyring" has the keys of the cluster's certificate authority and of encrypted Secrets, and is saved in a
 separate key file. An "open" cluster has neither TLS nor encryption, and its keyring is empty, with version 0.
+
+A `Session` is one run of a command: its arguments, its flags (`options`), its output and its API client.
+`local_backup` yields a local file with the backup that the command's argument names. It downloads a backup
+from S3, and takes the newest backup of a folder. A `Bootstrap` has the IDs and the members with which a new
+data directory is initialized.
 """
 
 import asyncio
@@ -49,11 +54,13 @@ def _print_summary(
     """Prints a summary of a backup, and returns its contents. `extra_fields` are added for -o."""
     from orchestra.cli.verbs.backup_contents import print_contents
 
+    # This prints how many custom objects, images and volumes the backup holds. With -o it only counts them.
     contents = print_contents(session, file)
     output_format = _output_format(session)
     if output_format:
         from orchestra.cli.printing.structured import FORMATTERS
 
+        # `info.keys` counts the keys of the key-value store, not encryption keys.
         fields = {
             "hash": info.hash,
             "revision": info.revision,
@@ -84,6 +91,7 @@ async def save(session: Session) -> int:
         raise OrchestraError(f"{path}: is a directory, not a file to write")
     if not path.parent.is_dir():
         raise OrchestraError(f"{path}: there is no directory {path.parent}")
+    # Symbolic links are resolved, because the final rename would replace a link and not its target.
     resolved_path = file_to_replace(path)
     if file_to_replace(_key_file_path(session, path)).resolve() == resolved_path.resolve():
         raise UsageError("--key-file names the backup itself: the keys need a file of their own")
@@ -119,7 +127,8 @@ async def save(session: Session) -> int:
         session.print_line(f"Snapshot saved at {path}")
     contents = _print_summary(session, resolved_path, info)
     _remind_of_key_file(session, keys)
-    # An incomplete backup is a failure only if the user has asked for volumes.
+    # `problems` lists the images and volumes that could not be saved. An incomplete backup is a failure only
+    # if the user has asked for volumes.
     return 1 if contents.problems and session.options.volumes else 0
 
 
@@ -173,7 +182,7 @@ async def _save_offline(session: Session, path: Path, resolved_path: Path) -> in
     from orchestra.store.replication.backups.offline import save_offline
 
     data_dir = Path(session.options.data_dir)
-    # The "pieces" of images are their blobs and manifests.
+    # `items` supplies the contents of the annex. The "pieces" of images are their blobs and manifests.
     items = None if session.options.no_images else partial(piece_items, data_dir)
     saved = await asyncio.to_thread(save_offline, data_dir, resolved_path, items=items)
     keys = _save_keys(session, path, read_keyring(data_dir))
@@ -200,10 +209,12 @@ async def export_keys(session: Session) -> int:
 
     path = _file_argument(session)
     resolved_path = file_to_replace(path)
+    # The keys must not be saved in a folder that holds backups, since they decrypt those backups.
     refuse_keys_among_backups(resolved_path)
     keyring = await session.client.export_keyring()
     if not keyring.version:
         raise OrchestraError("the cluster is open: it has no keys, and its backups need none")
+    # `remedy` is the advice in the error message if the file cannot be used.
     save_keyring(resolved_path, keyring, is_shared=True, remedy="name another file")
     session.print_line(
         f"Keys saved at {path}. Keep them apart from the backups: they give access to Secrets and the "
@@ -296,6 +307,7 @@ def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "Bac
         # Only a backup that is named as a local file has its keys beside it. Scheduled backups have none.
         has_keys = session.options.key_file or path == _file_argument(session)
         keys = backup_keys.restored_keys(store, _key_file_path(session, path) if has_keys else None)
+        # `SystemDisk` is the real file system.
         info = restore_backup(SystemDisk(), path, data_dir, bootstrap)
     elif len(_initial_master_names(session)) > 1:
         raise UsageError("--no-keys restores one master: let the others join it")
@@ -303,8 +315,10 @@ def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "Bac
         with tempfile.TemporaryDirectory() as folder:
             copy = Path(folder, "backup")
             copy_without(path, backup_keys.prefixes_needing_keyring(trust), copy)
+            # This has only a new private key for the master, which creates a new CA at its start.
             keys = backup_keys.keys_without_keyring()
             info = restore_backup(SystemDisk(), copy, data_dir, bootstrap)
+        # `trust.encrypted` names the resources that are encrypted in addition to Secrets.
         lost = ", ".join(("Secrets", *trust.encrypted))
         session.warn(
             f"Warning: all {lost} are left out. Nodes need a new join string, and users new credentials"
@@ -321,8 +335,8 @@ def _initial_master_names(session: Session) -> list[str]:
 def _new_cluster_identity(session: Session, backup_hash: str) -> "Bootstrap":
     """Returns the IDs and the members of the new cluster. Its ID always differs from the saved cluster's.
 
-    Several masters must derive the same IDs independently, so they use the backup's hash as the default
-    token.
+    Several masters must arrive at the same IDs independently. They derive them from --initial-cluster-token,
+    or by default from the backup's hash.
     """
     options = session.options
     from orchestra.cli.daemons.master_flags import initial_cluster

@@ -1,6 +1,12 @@
 """Starts the leader's maintenance of nodes: reboots, the rebalancing of pods, and the node autoscaler.
 
-`assembly.py` calls `start_maintenance` at the start of each term of leadership.
+The leader is the master that runs the controllers. `assembly.py` calls `start_maintenance` at the start of
+each term of leadership. The rebalancer evicts pods so that they move to better nodes, like Kubernetes'
+descheduler. The node autoscaler adds and removes nodes.
+
+The `StoreBackend` is the cluster's store, which also knows the addresses of all masters. The `ControlPlane`
+holds the term's informers, controllers and Event recorder, and the `hub`, which has a session with each
+connected agent (node daemon). The `Supervisor` runs named background tasks, and restarts those that fail.
 """
 
 import asyncio
@@ -41,6 +47,7 @@ def start_maintenance(
         return len(live), [address for address in backend.addresses() if address not in live]
 
     def send_reboot(node: str, reboot: Reboot) -> None:
+        """Tells a node's agent to carry out a reboot. `reboot` is its record, from the Node's annotation."""
         session = plane.hub.session(node)
         # A session is `synced` once the agent has applied its initial snapshot of the cluster's state.
         if session is not None and session.synced:
@@ -55,6 +62,7 @@ def start_maintenance(
 
     reconciler = RebootsReconciler(plane.controllers.context, master_liveness, send_reboot, is_in_window)
     reboots = Controller("reboot", reconciler, workers=1)
+    # The supervisor shows `queue_length` in the task's status.
     supervisor.start("controller/reboot", reboots.run, queue_length=partial(len, reboots.queue))
     recorder = plane.recorder.for_component("rebalancer")
     rebalancer = Rebalancer(plane.objects, plane.informers, recorder, lambda: settings().rebalance_seconds)
@@ -65,4 +73,5 @@ def start_maintenance(
             module = await import_in_thread("orchestra.master.leader.node_autoscaler")
             await module.create_node_autoscaler(backend, autoscaler_settings, plane).run()
 
+        # "node-demand" is also the node autoscaler's name in Events and in its writes.
         supervisor.start("node-demand", run_node_autoscaler)

@@ -1,8 +1,8 @@
 """The scale subresource of a custom kind.
 
 A CustomResourceDefinition names three paths at which its objects have the fields of a Scale: the desired
-replicas, the observed replicas, and the label selector. Each `CustomVersion` with this subresource has a
-ScalePaths, which works on an object's "content": its JSON without apiVersion, kind and metadata.
+replicas, the observed replicas, and the label selector. Each version of the kind that has this subresource
+gets a ScalePaths, which works on an object's "content": its JSON without apiVersion, kind and metadata.
 """
 
 from collections.abc import Iterator
@@ -56,7 +56,10 @@ class ScalePaths:
         content[self.spec_replicas_path[-1]] = replicas
 
     def violations(self, content: dict[str, Any], *, status_only: bool) -> Iterator[Violation]:
-        """Yields an error for each value at the paths that a Scale cannot represent."""
+        """Yields an error for each value at the paths that a Scale cannot represent.
+
+        `status_only` is set for a write to the status subresource.
+        """
         checks: list[tuple[Steps, type]] = [(self._status_replicas_path, int), (self._selector_path, str)]
         if not status_only:
             checks.insert(0, (self.spec_replicas_path, int))
@@ -90,6 +93,7 @@ def _value_at(value: Any, steps: Steps, type_: type) -> Any:
         expected = type_ if depth == len(steps) else dict
         if type(value) is not expected:
             word = {int: "int64", str: "string", dict: "an object"}[expected]
+            # `shown` formats a JSON value briefly, for an error message.
             raise _WrongType(
                 f"{_format_path(steps[:depth])} accessor error: got {describe_value(value)}, expected {word}"
             )

@@ -1,6 +1,9 @@
 """Serves the stored Events of the core group as events.k8s.io/v1.
 
 That API version (the view) has other names for some fields, and stricter validation.
+
+`same` compares two messages as Kubernetes would, for example without telling an unset string from an empty
+one. `is_unset` is true for a time that is empty or Go's zero time.
 """
 
 from collections.abc import Mapping
@@ -39,6 +42,7 @@ class EventsView(View[core.Event, events.Event]):
     of its first occurrence as its eventTime, and that value is dropped again when the event is written back.
     """
 
+    # The view's protobuf message, and the descriptions of its fields for `explain` and OpenAPI.
     message = events.Event
     docs = EVENT_DOCS
 
@@ -57,6 +61,7 @@ class EventsView(View[core.Event, events.Event]):
         return stored
 
     def stored_selector(self, text: str) -> str:
+        """Translates the paths in a field selector from the view's field names to the stored ones."""
         requirements = []
         for requirement in parse_field_selector(text, events.Event).requirements:
             first, dot, rest = requirement.path.partition(".")
@@ -65,6 +70,7 @@ class EventsView(View[core.Event, events.Event]):
         return ",".join(map(str, requirements))
 
     def violations(self, new: core.Event, old: core.Event | None) -> list[Violation]:
+        """Checks the rules that apply only to writes through the view. `old` is None for a create."""
         errors = FieldErrors()
         if new.HasField("series") and (old is None or not same(new.series, old.series)):
             if new.series.count < 2:
@@ -76,6 +82,7 @@ class EventsView(View[core.Event, events.Event]):
         else:
             for field in core.Event.DESCRIPTOR.fields_by_name:
                 if field not in _CHANGEABLE and not same(_only(new, field), _only(old, field)):
+                    # Kubernetes' errors use the stored names of the fields, except for this one.
                     errors.immutable(
                         _SERVED_NAMES[field] if field == "reportingComponent" else field, getattr(new, field)
                     )

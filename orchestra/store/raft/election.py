@@ -1,9 +1,15 @@
 """Raft's elections: when a member becomes a candidate, and how it votes. `RaftCore` calls these functions.
 
+A member is one replica of the store, inside a master (a control plane server). A "node" here is a member's
+id, and `state.node` is this member's own. Time is counted in ticks. The election timeout is random, between
+`settings.election_ticks` and twice that, and `state.election_elapsed` counts up to it. A configuration is a
+membership of the group. During a change of members, its `all_voters` has both the old and the new voters.
+
 There are three additions to standard Raft. They affect only timing, not safety:
 
 - When the connection from the leader breaks, a follower starts an "early election" without waiting for its
-  election timeout. If that fails, a few "fast elections" with short timeouts follow.
+  election timeout. `state.early_election_ticks` counts down to it, and is 0 if none is scheduled. If that
+  election fails, a few "fast elections" with short timeouts follow.
 - A "cold" member, whose master is still filling its caches, lets the other members campaign first.
 - An election gets more time while this member waits for a slow disk to persist its vote.
 
@@ -40,6 +46,8 @@ def can_campaign(state: RaftState) -> bool:
     removed may still campaign until its removal is known to be committed, because it may be the only member
     that can win (thesis §4.2.2).
     """
+    # `stalled` means that the disk is full or hangs. `configurations_from` returns the configuration that is
+    # in effect at the commit index, and all later ones.
     return (
         state.pending_snapshot is None
         and not state.stalled
@@ -74,6 +82,7 @@ def tick_election(state: RaftState) -> None:
         campaign(state, pre=state.settings.pre_vote)
     else:
         state.leader = NO_NODE
+        # Reads that wait for the lost leader are answered with a failure, so that they are retried.
         abandon_reads(state)
         restart_election_timer(state)
 
@@ -125,14 +134,16 @@ def schedule_early_election(state: RaftState, node: int) -> None:
 
 
 def handle_busy_peer(state: RaftState, node: int, term: int) -> None:
-    """Treats an overloaded leader or follower of the current term as if a message had arrived from it.
+    """Handles the report that `node` is alive in `term`, but is silent because it is overloaded.
 
-    That only delays elections, so it is safe.
+    A leader or follower of the current term is treated as if a message had arrived from it. That only delays
+    elections, so it is safe.
     """
     if term != state.term:
         return
     if state.is_leader:
         if node in state.followers:
+            # The leader counts this flag in its periodic check that a majority is still active.
             state.followers[node].recent_active = True
     elif node == state.leader:
         state.election_elapsed = 0
@@ -181,6 +192,7 @@ def has_live_leader(state: RaftState) -> bool:
     """
     if not state.settings.check_quorum:
         return False
+    # With lease reads, a member that has restarted waits until any lease that it confirmed before has ended.
     if state.now_tick < state.no_vote_until_tick:
         return True
     return (
@@ -235,6 +247,7 @@ def handle_vote_response(state: RaftState, message: VoteResponse) -> None:
     """Counts a vote of the current election."""
     expected_role = RaftRole.PRE_CANDIDATE if message.pre else RaftRole.CANDIDATE
     if state.role is not expected_role:
+        # `candidacy_votes` has the real votes of this term. Unlike `votes`, a new pre-vote does not clear it.
         if state.candidacy_votes and not message.pre:
             _count_late_vote(state, message)
         return
