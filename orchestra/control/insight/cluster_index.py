@@ -1,10 +1,15 @@
 """Indexes the health of every pod, application, node and volume claim, for the dashboard's overview.
 
-The publisher (`publisher.py`) keeps a ClusterIndex current from the leader's informers while the overview has
-viewers. An "application" is a top-level workload, or a pod without one. An "entry" is a node, an application
-or a claim, with its pods. Its "card" is the summary that the dashboard shows. A "state" is a value of the
-enum `pb.State`, such as WELL or BAD. The "addresses" of an application are the Services and URLs that lead to
+The publisher (`publisher.py`) runs on the leader (the master that runs the controllers), and keeps a
+ClusterIndex current from its informers while the overview has viewers. An "application" is a top-level
+workload, or a pod without one. An "entry" is a node, an application or a claim, with its pods. Its "card" is
+the summary that the dashboard shows. The "addresses" of an application are the Services and URLs that lead to
 it.
+
+A `Health` is a state with a short status text. A "state" is a value of the enum `pb.State`, such as WELL or
+BAD (needs attention). A pod that has completed is IDLE, and one that has failed is FAILED. An `ObjectName` is
+an object's namespace, name, kind and API group. Its `workload` is the kind if that is a built-in workload,
+and otherwise None. The informers' index BY_CONTROLLER finds objects by the uid of their controlling owner.
 
 A pod update evaluates only that pod, and marks its node and its application as changed. Those entries are
 evaluated when the overview is next published, so the cost of an update does not grow with the cluster.
@@ -108,7 +113,8 @@ class EntryList:
         """Evaluates the entries that have changed so far."""
         changed, self.changed = self.changed, set()
         for name in changed:
-            # Yields to the event loop if the time budget of long responses is spent.
+            # Lets other tasks run if this work has used up its time in this iteration of the event loop. It
+            # shares that time with the building of long API responses.
             await yield_if_due(for_response=True)
             if (entry := self.by_name.get(name)) is None:
                 continue
@@ -161,13 +167,15 @@ class ClusterIndex:
         self.pod_counts: dict[str, Counter[int]] = {}
         # Set at each change, and cleared by `refresh`.
         self.changed = asyncio.Event()
-        # Increases with each change of a Node or a PersistentVolume.
+        # Increases with each change of a Node or a PersistentVolume, so that the publisher knows when to look
+        # for their problems again.
         self.machines_version = 0
         self._rows: dict[Key, PodRow] = {}
         # A heap of (wall time in ns, pod) for the pods whose health changes with time. Items may be stale.
         self._due: list[tuple[int, Key]] = []
         # The namespaces whose applications have outdated addresses. The namespace "" stands for all.
         self._outdated_namespaces: set[str] = set()
+        # Returns the URLs at which Gateways lead to given Services. The default finds none.
         self.gateway_urls: GatewayUrlLookup = no_urls
 
     async def follow(self, stack: ExitStack) -> None:
@@ -183,6 +191,7 @@ class ClusterIndex:
         }
         for kind, handler in handlers.items():
             await self.informers.of(kind).synced.wait()
+            # `subscribe_in_slices` first replays the cached objects, and lets other tasks run in between.
             stack.callback(
                 await self.informers.of(kind).subscribe_in_slices(partial(self._dispatch, handler))
             )
@@ -238,6 +247,7 @@ class ClusterIndex:
             self._set_row(key, before, is_present=False)
         if row is not None:
             self._set_row(key, row, is_present=True)
+            # `due_ns` is the wall time at which the health changes even if the pod does not, or 0.
             if row.health.due_ns and (before is None or before.health.due_ns != row.health.due_ns):
                 heapq.heappush(self._due, (row.health.due_ns, key))
 
@@ -248,8 +258,10 @@ class ClusterIndex:
         if existing is not None and existing.pods:
             # All pods of an application share one name object in memory.
             application = next(iter(existing.pods.values())).application
+        # `pod_amounts` returns the whole pod's resource requests, by the name of the resource.
         requests = {} if pod_health.state in (pb.IDLE, pb.FAILED) else pod_amounts(pod.spec)
         labels = pod.metadata.labels
+        # The labels are pod-template-hash and controller-revision-hash.
         revision = labels.get(HASH_LABEL) or labels.get(REVISION_LABEL, "")
         return PodRow(
             pod_health,
@@ -273,6 +285,7 @@ class ClusterIndex:
         _add_to_count(self.pod_counts, key[0], row.health.state, 1 if is_present else -1)
 
     def _workload_changed(self, obj: ApiObject, old: ApiObject | None, new: ApiObject | None) -> None:
+        # A parent is the Deployment of a ReplicaSet, or the CronJob of a Job.
         parents = [parent_workload(each) for each in (old, new) if each is not None]
         for name in (ObjectName.of(obj), *filter(None, parents)):
             entry = self.applications.touch(name)

@@ -1,12 +1,21 @@
 """The reconciler that keeps a valid TLS certificate in each Secret that an Ingress or a Gateway requests.
 
 It signs a certificate itself with the cluster's own CA (the "home authority", for private names such as those
-under .lan), or starts an ACME order in `acme_orders.py`. `controllers.py` runs it on the leader.
+under .lan), or starts an ACME order in `acme_orders.py`. `controllers.py` runs it on the leader (the master
+that runs the controllers). A requested issuer is CLUSTER (the cluster's CA), ACME, or AUTO, which means
+CLUSTER if all hosts are private names, and otherwise ACME.
 
 Each host name is owned by one namespace, and only that namespace gets a certificate for it (see
 `requesters.py`). A Secret is "managed" if Orchestra has created it and no user has replaced its certificate.
-A Secret's "standing" is the `CertificateStatus` of its certificate, which `status.py` shows to users. The
-"requesters" of a Secret are the Ingresses and Gateways that name it.
+A Secret's "status" is the `CertificateStatus` of its certificate, which `status.py` shows to users. Its
+`next` is the time of the next renewal or attempt. The "requesters" of a Secret are the Ingresses and Gateways
+that name it.
+
+`Edge` holds what the leader's controllers for Ingresses and Gateways share. Its `secrets.load` returns a
+Secret's certificate, or a sentence that says why it has none. A `RecordStore` is a group of internal records
+in the cluster's store, and its `now` is the Unix time in seconds. An `OrderPlan` says what to do for a
+Secret: `order` has the hosts to get a certificate for now, and if it is empty, `next_at` is when to plan
+again.
 """
 
 import asyncio
@@ -61,6 +70,8 @@ _POLL_SECONDS: Final = 30
 class CertificateIssuer:
     """Reconciles Secrets. An ACME order runs in a task of its own, so it delays no reconcile.
 
+    connect: opens a session with the ACME server.
+    resolve: looks up the IP addresses of a host name.
     status_changed: called with a Secret whose entry in `statuses` has changed.
     """
 
@@ -79,6 +90,7 @@ class CertificateIssuer:
         self.queue: WorkQueue[SecretKey] = WorkQueue(rng=self._objects.rng)
         self._secrets = edge.secrets.informer
         self.informers = (self._secrets,)
+        # Remembers this reconciler's writes, so that a reconcile can wait until the informer has seen them.
         self._writes: OwnWrites[SecretKey] = OwnWrites(self._objects)
         # The namespace that owns each host. "holders" is a part of the records' keys in the store.
         self._owners = RecordStore(self._objects, "holders")
@@ -99,6 +111,8 @@ class CertificateIssuer:
         self._tasks.start("clock", self._follow_clock)
         if self._orders is not None:
             await self._orders.load()
+            # The first task keeps the certificates' renewal times up to date. The second ends a host's
+            # back-off when its name resolves to a new address.
             self._tasks.start("windows", self._orders.poll_renewal_windows)
             self._tasks.start("addresses", self._orders.poll_addresses)
 
@@ -132,6 +146,7 @@ class CertificateIssuer:
 
     def secret_changed(self, old: core.Secret | None, new: core.Secret | None) -> None:
         """Handles an event of the Secrets' informer. A change of the cluster's CA affects all Secrets."""
+        # `latest` is the new object, or the old one if it was deleted.
         metadata = latest(old, new).metadata
         key = metadata.namespace, metadata.name
         if key == (SYSTEM_NAMESPACE, AUTHORITY_SECRET):
@@ -200,6 +215,7 @@ class CertificateIssuer:
             return status, None
         try:
             authority = await home_authority(self._objects) if issuer == CLUSTER else None
+            # These are the domains that the name constraints of the CA's root certificate permit.
             domains = None if authority is None else authority.domains
             owners = await self._assign_owners(
                 key[0], hosts, lambda host: not desired_certificates.why_not_issuable(host, domains)
@@ -309,6 +325,7 @@ class CertificateIssuer:
                 key, secret, CLUSTER, chain, private_key, authority.root
             ),
         )
+        # A plan with hosts tells the caller that the status is about to change, as during an ACME order.
         return plan.OrderPlan(tuple(hosts))
 
     async def _write(self, key: SecretKey, secret: core.Secret) -> None:

@@ -1,11 +1,14 @@
 """`Attributes`: a request as webhooks and admission policies see it, like Kubernetes' type of this name.
 
-`reviewing.py` builds one for each request that a webhook or a policy may match. It provides the request's
-objects as JSON, and the fields of the AdmissionRequest.
+An admission policy is a ValidatingAdmissionPolicy. `reviewing.py` builds an `Attributes` for each request
+that a webhook or a policy may match. It provides the request's objects as JSON, and the fields of the
+AdmissionRequest.
 
-A "form" (a `Resource`) is one API group and version in which a kind is served. With `matchPolicy:
-Equivalent`, a rule may match a request in another form than the request's own, and the objects are then
-converted.
+A "form" (a `Resource`) is one API group and version in which a kind is served. Its `stored` is the `Kind` as
+which the objects are stored, which all their forms share. Its `resource` is the name for error messages, such
+as `deployments.apps`. With `matchPolicy: Equivalent`, a rule may match a request in another form than the
+request's own, and the objects are then converted. `document_of` converts an object to its JSON in a form, and
+`object_of` decodes such JSON.
 
 `run_in_thread_if_long(is_long, step)` runs a step that has no I/O, in a thread if `is_long`. `weight_of`
 estimates the work on an object, in bytes.
@@ -73,8 +76,10 @@ class Attributes:
     snapshot: ConfigurationSnapshot
     kinds: Registry
     convert: Convert
+    # Reads and caches the other objects that a review needs, such as the request's Namespace.
     lookups: LookupCache
-    # The request in which `lookups` records the revisions of the objects that it returns.
+    # The write, in which `lookups` records the revisions of the objects that it returns. The write commits
+    # only if those objects are unchanged.
     lookup_request: LookupRequest
     # The new and the old object: messages of the stored kind, or of `subresource_type` if that is set. For a
     # CONNECT, `obj` is the options as JSON. A delete has no `obj`. Only an update and a delete have `old`.
@@ -87,7 +92,7 @@ class Attributes:
     options: Json | None = None
     # Called with each warning for the client.
     warn: Callable[[str], None] = DEFAULT_OPTIONS.warn
-    # The event loop time by which all webhooks must have responded (see `Author.webhook_budget_seconds`).
+    # The event loop time by which all of the request's webhooks must have responded.
     webhook_deadline: float = math.inf
     # Makes a patched message the object of the write, and updates `obj` to it, with defaults.
     # Raises: BadRequest.
@@ -155,6 +160,7 @@ class Attributes:
                 [converted] = await self.convert([obj], form)
                 shown = await run_in_thread_if_long(self.is_large, partial(document_of, form, converted))
             else:
+                # `served_json` returns exactly the fields that Kubernetes' API server would write.
                 shown = {
                     "apiVersion": self.subresource_type.api_version,
                     "kind": self.subresource_type.kind,
@@ -181,12 +187,14 @@ class Attributes:
             decoded = await run_in_thread_if_long(is_long, partial(object_of, form, document))
         else:
             body = {key: value for key, value in document.items() if key not in ("apiVersion", "kind")}
+            # As in Go, unknown fields are ignored, and a null in a list becomes the zero value.
             decoded = decode(type(self.obj), body, strict=False, null_items=True)
         if decoded.problems:
             raise BadRequest(str(decoded.problems[0].violation()))
         obj = decoded.message
         if self.subresource_type is None and not form.stored.is_built_in:
             # Convert a custom object back, because the write continues in the version in which it began.
+            # `named` finds the form with this apiVersion and kind.
             own = self.kinds.named(self.obj.apiVersion, form.kind) or self.form
             obj = obj if own.api_version == form.api_version else copy_of((await self.convert([obj], own))[0])
         await run_in_thread_if_long(is_long, partial(self.set_object, obj))
@@ -239,6 +247,7 @@ class Attributes:
 
 
 def _encode_json(value: Json | None) -> bytes:
+    # `large_json` works like `json`, but lets other threads run during a large document.
     return large_json.encoder()(value).encode()
 
 
