@@ -30,6 +30,7 @@ def _split(stored: bytes) -> tuple[bytes, bytes, bytes] | None:
     """
     if stored[0] != _METADATA_TAG:
         return None
+    # `read_varint` returns the number at a position, and the position after it.
     metadata_size, metadata_start = read_varint(stored, 1)
     metadata_end = metadata_start + metadata_size
     if stored[metadata_end] != _SPEC_TAG:

@@ -2,6 +2,8 @@
 
 It shows the masters (control plane servers, which are the "members" of one Raft group), how many nodes are
 ready, the size of the key-value store, and the cluster's address ranges.
+
+A `Session` has the options, the API client and the output of one run of a command.
 """
 
 import asyncio
@@ -48,6 +50,8 @@ def master_lines(members: Sequence[api.ClusterMember]) -> list[str]:
         address = member.api_address or "an unknown address"
         if not member.started:
             lines.append(f"{title} has not been started yet")
+        # `reason` is a code for the member's problem, and `problem` a sentence about it. The next branch
+        # reports an unreachable member.
         elif member.reason and member.reason != UNREACHABLE:
             lines.append(f"{title} at {address} has a problem: {member.problem}")
         # `active` is whether the leader has recently heard from the member. Only the leader sets it.
@@ -84,6 +88,7 @@ async def _network_lines(session: Session) -> list[str]:
         ranges = ranges_of(await session.client.get(SERVICE_CIDR, "", KUBERNETES))
     except (Forbidden, NotFound):
         return []
+    # `pool` has the addresses for LoadBalancer Services, and `joined` formats a list of CIDRs.
     pool = f"; load balancers {ranges.pool}" if ranges.pool else ""
     return [
         f"Network: pods {joined(ranges.pods)}; services {joined(ranges.services)}{pool}; domain "
@@ -105,10 +110,12 @@ async def _cluster_info(session: Session) -> int:
     if not members:
         address = status.leader_address or session.settings.server
         session.print_line(f"Orchestra master {status.master} is running at {address}")
+    # This is the address at which clients reach whichever master is working, such as a virtual IP.
     if cluster_address := (await client.version()).cluster_address:
         session.print_line(f"The cluster's address is {cluster_address}")
     for service in services.items:
         session.print_line(f"{service.metadata.name} is running in namespace {service.metadata.namespace}")
+    # `node_status` is the STATUS column of `get nodes`, such as "Ready,SchedulingDisabled".
     ready = sum(node_status(node).startswith("Ready") for node in nodes.items)
     uptime = human_duration(session.now_ns() // NS_PER_SECOND - status.started_seconds)
     session.print_line(
@@ -125,11 +132,12 @@ async def _cluster_info(session: Session) -> int:
 
 COMMANDS = (
     Command(
-        "cluster-info",
-        "Show the masters' addresses and the leader, how many nodes are ready, and the size of the store.",
-        "[options]",
-        (),
-        "orchestra cluster-info",
-        _cluster_info,
+        name="cluster-info",
+        summary="Show the masters' addresses and the leader, how many nodes are ready, and the size of the "
+        "store.",
+        usage="[options]",
+        flags=(),
+        examples="orchestra cluster-info",
+        run=_cluster_info,
     ),
 )

@@ -4,6 +4,10 @@ A "join token" lets a new machine join the cluster, in the role of a master (con
 (node), like a bootstrap token of kubeadm. A "join string" is such a token together with the public key of the
 cluster's certificate authority and the masters' addresses. A user's credentials are printed as a
 configuration file with one context, which that user imports.
+
+A `Credential` is the cluster's record of a node's or user's access, or of a join token. For a join token, its
+`name` is the description. A `Session` has the options, the API client and the output of one run of a command,
+and its `warn` prints to standard error.
 """
 
 import math
@@ -130,9 +134,13 @@ async def _create_user(session: Session) -> int:
     created = await session.client.create_user(
         name, options.groups, ttl_seconds=ttl, public_key=public_key_of(key) if folder else b""
     )
+    # These are the certificates of the cluster's certificate authorities, as PEM.
     authorities = created.certificate.authorities
     context = Context(
-        ",".join(masters or created.masters), options.namespace, authorities, token=created.token
+        server=",".join(masters or created.masters),
+        namespace=options.namespace,
+        authorities=authorities,
+        token=created.token,
     )
     session.write(config_text(Config(path="", current=name, contexts={name: context})))
     if folder is not None:
@@ -141,6 +149,7 @@ async def _create_user(session: Session) -> int:
             ("client.crt", created.certificate.certificate),
             ("client.key", key),
         ):
+            # This writes the file atomically, to the real file system.
             replace_file(SystemDisk(), folder / file, data)
     if session.err.isatty():
         session.warn(
@@ -168,7 +177,7 @@ async def _revoke(subject_type: Any, session: Session) -> int:
         raise UsageError("name what to revoke: node/NAME, master/NAME, user/NAME or token/ID")
     for name in words:
         if subject_type == "token":
-            # The user may paste the ID, the whole token, or the whole join string.
+            # The user may paste the ID (the public part of a token), the whole token, or the join string.
             name = token_id(parse_join_string(name).token if is_join_string(name) else name) or name
         revoked = await session.client.revoke(subject_type, name)
         session.print_line(f"{subject_type}/{name} revoked")
@@ -204,6 +213,7 @@ _USER_FLAGS = (
     _MASTER,
 )
 
+# The positional arguments of a Command are its name, summary, usage, flags, examples and function.
 COMMANDS = (
     Command(
         "token", "Create, list and revoke the tokens with which machines join.", "SUBCOMMAND [options]",

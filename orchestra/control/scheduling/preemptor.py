@@ -5,7 +5,8 @@ the informers, caches failed searches, and pauses a long search so that the even
 
 A "shape" has the fields of a pod that affect scheduling. The "view" is the scheduler's model of nodes and
 pods, and its `version` increases with every change. An "occupant" is a potential victim. The "work budget"
-limits how long the scheduler computes without yielding. Sets of nodes are bitmasks.
+limits how long the scheduler computes without yielding; any other "budget" is a PodDisruptionBudget. Sets of
+nodes are bitmasks. `SchedulerCache.cycle` is the algorithm that chooses a node for a pod.
 """
 
 import math
@@ -62,7 +63,9 @@ class Preemptor:
         self._failed_searches: set[tuple[int, PodShape]] = set()
         # The unfinished search, as ((pod's uid, pod's resourceVersion), generator).
         self._paused: tuple[tuple[str, str], Steps[Preemption | None]] | None = None
-        # By (priority, requests, host ports), the nodes where preemption cannot help. An LRU cache.
+        # By (priority, requests, host ports), the nodes where preemption cannot help.
+        # An LRU cache. A `NodeReasons` reevaluates only changed nodes, and `current` returns the nodes by the
+        # reason why they are rejected.
         self._unhelpful: OrderedDict[Hashable, NodeReasons] = OrderedDict()
         # With NO_PART, the handler is called only for creations and deletions.
         self._pods.subscribe(self._pod_changed, parts=NO_PART)
@@ -100,6 +103,7 @@ class Preemptor:
             return None
         pod_version = pod.metadata.uid, pod.metadata.resourceVersion
         if self._paused is None or self._paused[0] != pod_version:
+            # The potential nodes are those that only other pods can keep this pod off.
             nodes = cache.cycle.potential_nodes(shape) & ~union(
                 self._unhelpful_nodes(view, shape).current().values()
             )
@@ -114,7 +118,8 @@ class Preemptor:
             )
         while True:
             try:
-                # An exception within a step would end the generator, and leave its dry run in the view.
+                # The work budget is lifted during a step, because an exception would end the generator, and
+                # leave its dry run (a trial removal of victims) in the view. `spend` may raise afterwards.
                 with view.node_index.work_budget.limited(math.inf):
                     next(self._paused[1])
             except StopIteration as end:
@@ -149,14 +154,15 @@ class Preemptor:
         """
         placed = cache.view.pods_on(node)
         found = []
+        # `cache.reserved` maps the uid of each pod that has a node only in the view to its "namespace/name".
         keys = [cache.reserved[uid].split("/", 1) for uid in placed if uid in cache.reserved]
         reserved = [self._pods.get(*key) for key in keys]
         unbound = [pod for pod in reserved if pod is not None and not pod.spec.nodeName]
         for pod in (*self._pods.by_index(BY_NODE, node), *unbound):
             uid = pod.metadata.uid
             shape = placed.get(uid)
-            # A mirror pod (it has a mirrored hash) is skipped, because evicting it does not stop its static
-            # pod.
+            # A mirror pod is skipped, because evicting it does not stop its static pod. `mirrored_hash`
+            # returns the hash of that static pod, and "" for a pod that is no mirror.
             if shape is None or pod.spec.priority >= priority or mirrored_hash(pod):
                 continue
             labels = shape.namespace, shape.labels
@@ -164,6 +170,7 @@ class Preemptor:
                 budgets_by_labels[labels] = [
                     each for each in self.budgets.list(shape.namespace) if selected_pods(each, [pod])
                 ]
+            # A pod is assumed while its binding is being written, or has not reached the informer yet.
             is_bound = bool(pod.spec.nodeName) or uid in cache.assumed
             found.append(make_occupant(pod, shape, budgets_by_labels[labels], is_bound=is_bound))
         return found
@@ -184,13 +191,14 @@ class Preemptor:
                 "PreemptionByScheduler",
                 message,
                 overrides_budgets=metadata.uid in preemption.budget_violations,
+                # Admission webhooks see a DELETE of the pod, and not the creation of an Eviction.
                 is_delete=True,
             )
             options = meta.DeleteOptions(preconditions=meta.Preconditions(uid=metadata.uid))
             try:
-                last, _ = await self._objects.evict(metadata.namespace, metadata.name, options, cause)
+                last_state, _ = await self._objects.evict(metadata.namespace, metadata.name, options, cause)
             except (NotFound, PreconditionFailed):
                 continue
             self._recorder.record(pod, "Normal", "Preempted", message)
             for informer in (self._pods, self.budgets):
-                await informer.wait_revision(int(last.metadata.resourceVersion))
+                await informer.wait_revision(int(last_state.metadata.resourceVersion))

@@ -2,6 +2,7 @@
 
 A node needs HAProxy to serve Ingresses and Gateways. The user's computer downloads it from Debian's archive.
 The "fleet" is the set of hosts that `orchestra fleet` manages.
+`show_step` replaces a host's progress line on the terminal, and `show_note` prints a line that stays.
 """
 
 from orchestra.base.errors import OrchestraError
@@ -16,8 +17,10 @@ from orchestra.hosts.services.layout import AGENT
 async def ensure_haproxy(bundles: BundleBuilder, remote: RemoteHost, *, dry_run: bool = False) -> None:
     """Gives a node Debian's newest HAProxy, if it has no suitable one or has an older one from the fleet.
 
-    A cluster works without HAProxy, so a failure is only a warning. Raises: Unreachable.
+    `bundles` prepares the archives that are sent to hosts, and `releases` installs them there.
+    A cluster works without HAProxy, so a failure is only a warning. Raises: Unreachable if SSH fails.
     """
+    # Only hosts with the role AGENT are nodes.
     if AGENT not in remote.host.roles:
         return
     # The name of the HAProxy that the fleet has installed on the host earlier, or "" if there is none.
@@ -25,6 +28,7 @@ async def ensure_haproxy(bundles: BundleBuilder, remote: RemoteHost, *, dry_run:
     try:
         installed, version_outputs = await releases.find_haproxies(remote.shell)
         # The host's own HAProxy is used if the output of its `haproxy -vv` shows that it is suitable.
+        # `why_unusable` returns "" in that case.
         if not installed and not all(map(why_unusable, version_outputs)):
             return
         if dry_run:

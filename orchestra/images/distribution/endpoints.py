@@ -48,7 +48,7 @@ class RegistryEndpoint:
     headers: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     # Whether the server is in the cluster. Requests then use no proxy, and short timeouts.
     in_cluster: bool = False
-    # If the server is a mirror, the registry that it stands in for.
+    # If the server is a mirror, the registry that it stands in for. It is sent as the query parameter `ns`.
     namespace: str = ""
     # The path of a Unix socket to connect to instead of the URL's host.
     socket: str = ""
@@ -64,7 +64,7 @@ def master_endpoint(
 ) -> RegistryEndpoint:
     """Returns the endpoint of the registry on a master, whose `address` is HOST:PORT or unix:PATH.
 
-    `tls` and `metadata` are the same as for gRPC calls: see client.credentials.
+    `tls` and `metadata` (headers, such as credentials) are the same as for gRPC calls to that master.
     """
     socket = address.removeprefix("unix:") if address.startswith("unix:") else ""
     url = f"{'https' if tls else 'http'}://{'localhost' if socket else address}/v2"

@@ -1,6 +1,7 @@
 """Small validation helpers for webhooks, autoscalers, FlowSchemas, CustomResourceDefinitions and the like.
 
-Each function `*_problem` returns an error message, or None if the text is valid.
+Each function `*_problem` returns an error message, or None if the text is valid. So do those of `names`.
+`FieldErrors` collects the errors of an object, each with the path of its field.
 """
 
 import re
@@ -70,5 +71,6 @@ def validate_condition_types(errors: FieldErrors, conditions: Iterable[_Conditio
     """Checks that each condition in `status.conditions` has a type, and that the types are unique."""
     seen: set[str] = set()
     for path, condition in with_paths("status.conditions", conditions):
+        # `unique` reports a duplicate if the type is in `seen`, and adds it to `seen`.
         errors.unique(f"{path}.type", condition.type, seen)
         check_not_empty(errors, f"{path}.type", condition.type)

@@ -1,8 +1,9 @@
 """The interface between access control and a master's servers and handlers.
 
 A server gives each of its methods an `AccessRule`, which returns the rights that a request needs. A right is
-a permission such as "get this pod", expressed as `Attributes`. The Gate (`filters/gate.py`) checks those
-rights before the handler runs. The handler then finds its caller in the context variable `CALLER`.
+a permission such as "get this pod", expressed as `Attributes`. The Gate (`filters/gate.py`), through which
+every call passes, checks those rights before the handler runs. The handler then finds its caller in the
+context variable `CALLER`.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -47,7 +48,9 @@ def no_credentials(request: object) -> Sequence[Attributes]:
 class Caller:
     """The caller of the call that the current task serves.
 
-    This base class may do everything and records nothing. `filters/guard.py` has the subclass for real calls.
+    This base class may do everything and records nothing. Its user, UNSECURED, is the superuser that stands
+    for anonymous callers in a cluster without access control. `filters/guard.py` has the subclass for real
+    calls.
     """
 
     __slots__ = ()
@@ -64,7 +67,7 @@ class Caller:
 
     @property
     def credential(self) -> str:
-        """The ID of the stored credential that authenticated `user`, or "" if there is none."""
+        """The ID of the cluster's record of the token or certificate that authenticated `user`, or ""."""
         return ""
 
     @property
@@ -107,7 +110,10 @@ class Caller:
 
 
 class MasterCaller(Caller):
-    """The caller of a master's own background work. Calls that it forwards to the leader use this user."""
+    """The caller of a master's own background work. Its user is the superuser `system:apiserver`.
+
+    Calls that this work forwards to the leader (the master that runs the controllers) use that user.
+    """
 
     @property
     def user(self) -> User:

@@ -18,13 +18,15 @@ if TYPE_CHECKING:
 class Sandbox(Serializable):
     """One pod's sandbox. Open file descriptors keep its namespaces alive without a process."""
 
-    # The names in the state that is handed over at an upgrade of the spawner (see `state`).
+    # At an upgrade, the spawner hands its state over to its new version (see `state`). This maps attributes
+    # to their names in that state, where an earlier release has named them differently.
     STATE_FIELDS: ClassVar = {"rootfs": "shared", "pause_pidfd": "pause", "lease_over": "over"}
 
     def __init__(self, pod: str) -> None:
         # The pod's uid.
         self.pod = pod
-        # The pod's root file system. None if the node runs containers without namespaces.
+        # The pod's part of its containers' root file systems, such as /etc/hosts and /dev/shm. None if the
+        # node runs containers without namespaces.
         self.rootfs: PodRootfs | None = None
         # hostPID.
         self.host_pids = False
@@ -39,8 +41,8 @@ class Sandbox(Serializable):
         self.tmpfs: list[str] = []
         # The directories of the volumes in which mounts propagate between its containers.
         self.shared_volumes: list[str] = []
-        # Whether the pod must never run twice, and so is killed when the node's lease from the control plane
-        # expires (see `lease.py`).
+        # Whether the pod must never run at the same time as its replacement. It is then killed when the
+        # node's lease, a time-limited permission from the control plane, expires (see `lease.py`).
         self.leased = False
         # Whether that has happened. No container may then start in this sandbox.
         self.lease_over = False

@@ -56,8 +56,9 @@ class UniformPodCounts(NamedTuple):
 
 
 def needs_only_counts(owner: ReplicaSetLike, uniform: UniformPodCounts) -> bool:
-    """Whether the counts suffice for the plan, because no active pod has to be deleted, released or awaited.
+    """Whether the counts suffice for the plan, so that it need not look at single active pods.
 
+    That is so if none has to be deleted or released, and none has to wait for minReadySeconds.
     The caller must also check that the owner has no orphans to adopt.
     """
     return (
@@ -154,7 +155,7 @@ def plan_in_steps(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan
     for number, pods in enumerate(batches(observed.pods, PODS_PER_STEP)):
         if number:
             yield
-        ownership = plan_ownership(owner, pods, lambda pod: not is_finished(pod))
+        ownership = plan_ownership(owner, pods, may_adopt=lambda pod: not is_finished(pod))
         batch_start = len(active)
         adopt += ownership.adopt
         release += ownership.release
@@ -169,8 +170,8 @@ def plan_in_steps(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan
         available_times.append(next_available_at(active[batch_start:], min_ready_seconds, now_ns))
     missing = 0 if deleting else wanted - counts.replicas
     held = min(observed.held, max(0, missing))
-    # A fenced pod must never run at the same time as its replacement. While terminating it may still run, so
-    # it is replaced only once it is gone.
+    # `is_fenced` means that a pod must never run at the same time as its replacement. While terminating it
+    # may still run, so it is replaced only once it is gone.
     create = min(max(0, missing - held - sum(is_fenced(pod) for pod in terminating)), PODS_PER_RECONCILE_MAX)
     return ReplicasPlan(
         PodActions(
@@ -179,6 +180,7 @@ def plan_in_steps(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan
             # `delete` is for active pods, and `remove` for finished pods, which need no grace period.
             delete=(yield from _surplus_pods(observed, active, -missing, now_ns)) if missing < 0 else (),
             remove=_oldest(finished, len(finished) - (FINISHED_MAX if wanted else 0)),
+            # The time of these pods' Ready condition is reset to the present.
             reset_ready=tuple(ready_time_in_future),
         ),
         held=held,
@@ -221,6 +223,7 @@ def _choose_pods_to_delete(
     if count >= len(active):
         return tuple(active)
     neighbours = count_by_node(active) if related_by_node is None else related_by_node
+    # For each pod, a sort key by which the pod to delete first comes first.
     ranks: list[tuple[int | str, ...]] = []
     for pods in batches(active, PODS_PER_STEP):
         if ranks:
@@ -319,8 +322,9 @@ def copy_conditions(new: Any, old: Any, failure: ReplicaFailure | None, now_ns: 
         before = next((c for c in old.conditions if c.type == REPLICA_FAILURE), None)
         if before is not None and before.reason == failure.reason:
             new.conditions.append(before)
+            # The message is updated only for "BackOff", the reason while replacements are delayed. Other
+            # reasons keep their first message: it names a pod, and would change with each retry.
             if failure.reason == backoff.REASON:
-                # Other reasons keep their first message: it names a pod, and would change with each retry.
                 new.conditions[-1].message = failure.message
         else:
             new.conditions.add(
