@@ -1,6 +1,7 @@
 """Parses cron schedules as Kubernetes does, and finds their next times in a time zone.
 
-CronJobs, scheduled backups and nodes' maintenance windows use them. Times are whole seconds since the epoch.
+CronJobs, scheduled backups and the maintenance windows for nodes' automatic reboots use them. Times are whole
+seconds since the epoch. `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
 
 The cronsim library finds the matching wall-clock times without regard to zones, and this module converts them
 to points in time. So all clock changes (daylight saving time) are treated alike, whatever their hour and

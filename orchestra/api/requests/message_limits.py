@@ -28,8 +28,9 @@ _SHORT_BYTES: Final = 32 << 10
 _FEW_VALUES: Final = 1000
 # The messages of a stream are counted on the event loop, so they have a lower limit.
 _STREAMED_VALUES_MAX: Final = 10_000
-# The services whose streams have no limit. Agents send large batches of statuses, and other masters relay
-# these batches. Both kinds of caller are authorized before their first message is read.
+# The gRPC services whose streams have no limit. The nodes' agents call "Agents" with large batches of
+# statuses, and other masters relay these batches. Both kinds of caller are authorized before their first
+# message is read.
 _UNLIMITED_STREAMS: Final = ("Agents",)
 
 
@@ -52,7 +53,7 @@ def with_value_limit(
     if method.streams_requests and descriptor.containing_service.name in _UNLIMITED_STREAMS:
         return method
     message = descriptor.input_type
-    # Some methods take encoded requests, and parse them later.
+    # `method.decode` parses a request. It is None for methods that take encoded requests and parse later.
     decode = method.decode or bytes
     # A value takes two bytes at least.
     short_bytes = min(_SHORT_BYTES, 2 * values_max)
@@ -91,11 +92,12 @@ async def _has_more_values_async(message: Descriptor, data: bytes, limit: int) -
     # Most long requests are a few long strings, and need no thread.
     if not _has_more_values(message, data, _FEW_VALUES):
         return False
-    return await compute_in_thread(partial(_has_more_values, message, data, limit), "counting")
+    return await compute_in_thread(partial(_has_more_values, message, data, limit), queue_name="counting")
 
 
 def _has_more_values(message: Descriptor, data: bytes, limit: int) -> bool:
     try:
+        # The counting stops once it exceeds `limit`.
         return count_values(message, data, limit) > limit
     except ValueError:
         # The data is malformed. The parser stops at the same position, and reports the error.

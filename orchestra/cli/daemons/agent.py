@@ -45,6 +45,7 @@ def run_agent_command(session: Session) -> int:
     """Runs an agent until it is stopped, or with --reset removes its data. Returns the exit code."""
     if session.arguments:
         raise UsageError(f"agent takes no arguments, got {session.arguments[0]!r}")
+    # Flags come from the command line, from environment variables, and from the file of --config.
     sources = FlagSources("agent", FLAGS, session.options, session.given_flags)
     if session.options.reset:
         from orchestra_agent.daemon.reset import reset
@@ -53,10 +54,12 @@ def run_agent_command(session: Session) -> int:
         options = sources.read().options
         # -v is the verbosity. A reset logs one level more than a running agent.
         logging.configure(options.v + 1)
-        # The files and processes of a rootless agent belong to its user namespace.
+        # The files and processes of a rootless agent belong to its user namespace. So this process enters a
+        # user namespace that owns the files in the data directory. For root, the call does nothing.
         user_namespace.enter_for(_data_dir(options))
         asyncio.run(reset(_data_dir(options), session.print_line, _node_log_dir(options)))
         return 0
+    # `config.live.value` is the current AgentSettings. Within `config.reloading()`, SIGHUP updates it.
     config = DaemonConfiguration(sources, settings_of, RELOADABLE)
     options = config.options
     if options.token and not is_join_string(options.token):
@@ -72,7 +75,7 @@ def run_agent_command(session: Session) -> int:
     if os.geteuid():
         from orchestra_agent.network.rootless.setup import enter_namespaces
 
-        # A rootless agent needs namespaces of its own. `config.live.value` is the current AgentSettings.
+        # A rootless agent needs namespaces of its own.
         enter_namespaces(config.live.value)
 
     async def main(stop: asyncio.Event) -> int:
@@ -80,6 +83,7 @@ def run_agent_command(session: Session) -> int:
             await run_agent(config.live.value, stop, config.live)
         return 0
 
+    # SIGINT and SIGTERM set `stop`.
     return run_until_stopped(main, with_parent=options.with_parent)
 
 
@@ -103,7 +107,7 @@ def _node_log_dir(options: Any) -> Path | None:
     if options.node_log_dir:
         return None if options.node_log_dir == "none" else _data_dir(options) / str(options.node_log_dir)
     if _data_dir(options) == Path(DATA_DIRS[AGENT]) and not user_ids.host_uid():
-        # The agent uses the system service's data directory, and runs as the machine's root.
+        # The agent uses the system service's data directory, and its uid outside any user namespace is 0.
         return Path("/var/log")
     return None
 
@@ -163,7 +167,8 @@ def _reboot_command(options: Any) -> Sequence[str]:
     from orchestra_agent.node.reboots import default_command
 
     text = options.reboot_command
-    # The agents of `orchestra up`, which have --with-parent, must not reboot the user's machine.
+    # `orchestra up` runs a whole cluster on the user's machine. Its agents, which have --with-parent, must
+    # not reboot that machine.
     if options.with_parent or text == "none":
         return ()
     try:
@@ -191,6 +196,7 @@ def _masters(options: Any, given_flags: set[str], join: JoinString | None) -> Se
     with contextlib.suppress(OSError, ValueError):
         state = IdentityFiles(_data_dir(options)).load_state()
         # Prefer the saved addresses, unless the agent first joined at the default address of --master.
+        # `joined_by` is the id of the join token or, without one, the addresses with which the agent joined.
         if state.masters and state.joined_by != ",".join(from_flag):
             return state.masters.split(",")
     return from_flag
@@ -223,6 +229,7 @@ def _check_labels(values: list[str]) -> None:
     for key, value in _parse_pairs("--labels", values).items():
         if problem := qualified_name(key) or label_value(value):
             raise UsageError(f'"{key}={value}" is not valid: {problem}')
+        # This check rejects the labels that a node must not give itself.
         if problem := self_assigned_node_label(key):
             raise UsageError(problem)
 
@@ -246,6 +253,7 @@ def _quantities(flag: str, values: list[str]) -> dict[str, str]:
             amount = parse_quantity(text)
         except ValueError as error:
             raise UsageError(f"{flag} {name}: {error}") from None
+        # `nanos` is the amount in billionths, and NANO is a billion.
         if "/" in name and (amount.nanos < 0 or amount.nanos % NANO):
             raise UsageError(f'{flag} {name}: an extended resource is counted in whole numbers, got "{text}"')
     return found
@@ -293,6 +301,7 @@ def _proxy_ports(values: list[str]) -> dict[int, int]:
 
 
 FLAGS = (
+    # The constants in this list are flags that other commands have too: --config, --network, and so on.
     CONFIG,
     Flag("name", "The node's name (default: the machine's host name).", check=_valid_name),
     Flag(
@@ -426,6 +435,7 @@ COMMANDS = (
     # To remove the node from the cluster, run orchestra delete node pi-kitchen, and then on its machine
     orchestra agent --name pi-kitchen --reset
     """,
+        # Unlike other commands, this one is called outside an event loop, and creates its own.
         run_standalone=run_agent_command,
     ),
 )

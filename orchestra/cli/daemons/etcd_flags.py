@@ -51,6 +51,7 @@ def etcd_settings(options: Any, given_flags: set[str]) -> tuple[tuple[str, ...],
         for flag in (*_TLS_FILES, "etcd-user", "etcd-password-file"):
             if flag in given_flags:
                 raise UsageError(f"--{flag} goes with --store=etcd://HOST:PORT")
+        # OPEN_ACCESS means no TLS and no login.
         return (), OPEN_ACCESS
     if not store.startswith(_SCHEMES):
         raise UsageError(f'--store is "{EMBEDDED}" or {_STORE_SYNTAX}, got "{store}"')
@@ -62,6 +63,7 @@ def etcd_settings(options: Any, given_flags: set[str]) -> tuple[tuple[str, ...],
         scheme = next((each for each in _SCHEMES if part.startswith(each)), scheme)
         schemes.add(scheme)
         if address := part.removeprefix(scheme).removesuffix("/"):
+            # `check_address` returns a well-formed address, and raises UsageError for any other.
             found.append(check_address(address))
     if not found:
         raise UsageError(f"--store={store} names no address: {_STORE_SYNTAX}")

@@ -3,10 +3,13 @@
 The publisher runs on the leading master, and does work only while the overview has viewers. It owns the
 ClusterIndex (the health of pods, workloads, nodes and claims), and adds the masters, the nodes' resource
 usage, the "findings" (problems that `orchestra doctor` reports), and the problems of "sites" (Ingresses,
-Gateways, routes and Services). Each stream in `overview.py` iterates over `states`, and reads the publisher's
-attributes.
+Gateways, routes and Services). Each viewer has a streaming call, which `overview.py` serves: it iterates over
+`states`, and reads the publisher's attributes.
 
-"Machines" here means Nodes and PersistentVolumes. The "hub" holds the sessions of the nodes' agents.
+"Machines" here means Nodes and PersistentVolumes. The "hub" holds the connections of the nodes' agents, and
+this master's informers. `InsightSources` has the parts of the control plane that the dashboard reads, and
+`MastersInfo` what this master knows about all masters. A `Supervisor` runs named tasks, and restarts those
+that crash.
 """
 
 import asyncio
@@ -140,6 +143,7 @@ class OverviewPublisher:
                 async with Supervisor("overview", rng=self._objects.rng) as tasks:
                     with contextlib.ExitStack() as stack:
                         await self._follow_gateways(tasks)
+                        # The index reads the informers, and subscribes to their changes until `stack` closes.
                         await self.index.follow(stack)
                         tasks.start("findings", self._update_findings_in_background)
                         tasks.start("sites", (await self._site_monitor()).run)
@@ -154,6 +158,7 @@ class OverviewPublisher:
             self._publish(is_running=False)
 
     async def _follow_gateways(self, tasks: Supervisor) -> None:
+        """Gives the index the URLs that Gateways and HTTPRoutes provide, and notifies it when they change."""
         module = await import_in_thread("orchestra.control.insight.gateway_routes")
         routes = module.GatewayRoutes(self._objects, self.index.invalidate_addresses)
         self.index.gateway_urls = routes.urls
@@ -161,6 +166,7 @@ class OverviewPublisher:
         await routes.synced.wait()
 
     async def _site_monitor(self) -> "SiteMonitor":
+        """Returns the monitor that finds the problems of sites. Its `catch_up` brings them up to date."""
         module = await import_in_thread("orchestra.control.insight.route_checks.monitor")
         if self._sites is None:
             self._sites = module.SiteMonitor(self._sources, self._clock)
@@ -242,7 +248,7 @@ class OverviewPublisher:
             nodes = self._hub.informers.of(kinds.NODE).list()
             volumes = self._hub.informers.of(kinds.PERSISTENT_VOLUME).list()
             self.machines = await compute_in_thread_if(
-                self._has_many_machines, lambda: _machine_findings(nodes, volumes), "insight"
+                self._has_many_machines, lambda: _machine_findings(nodes, volumes), queue_name="insight"
             )
             self._findings_version = version
 
@@ -256,6 +262,7 @@ class OverviewPublisher:
             await asyncio.sleep(max(_TICK_SECONDS, (loop.time() - began) * _WAIT_FACTOR))
 
     async def _poll_masters(self) -> None:
+        # `members` are those of the masters' Raft group. There are none with an external etcd.
         members = self._masters.members()
         self.master_findings = list(master_findings(members, {}))
         self.masters = [
@@ -283,6 +290,8 @@ class OverviewPublisher:
 
 
 def _member_state(member: api.ClusterMember) -> pb.State.ValueType:
+    """Returns BAD for a master with a problem, BUSY for one that does not vote yet, and otherwise WELL."""
+    # `active` is whether the leading master has heard from the member lately.
     if member.problem or not member.started or (member.HasField("active") and not member.active):
         return pb.BAD
     return pb.BUSY if member.learner else pb.WELL

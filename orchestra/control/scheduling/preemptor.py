@@ -63,9 +63,8 @@ class Preemptor:
         self._failed_searches: set[tuple[int, PodShape]] = set()
         # The unfinished search, as ((pod's uid, pod's resourceVersion), generator).
         self._paused: tuple[tuple[str, str], Steps[Preemption | None]] | None = None
-        # By (priority, requests, host ports), the nodes where preemption cannot help.
-        # An LRU cache. A `NodeReasons` reevaluates only changed nodes, and `current` returns the nodes by the
-        # reason why they are rejected.
+        # By (priority, requests, host ports), the nodes where preemption cannot help. An LRU cache.
+        # A `NodeReasons` reevaluates only changed nodes, and its `current` groups the nodes by the reason.
         self._unhelpful: OrderedDict[Hashable, NodeReasons] = OrderedDict()
         # With NO_PART, the handler is called only for creations and deletions.
         self._pods.subscribe(self._pod_changed, parts=NO_PART)
@@ -103,7 +102,7 @@ class Preemptor:
             return None
         pod_version = pod.metadata.uid, pod.metadata.resourceVersion
         if self._paused is None or self._paused[0] != pod_version:
-            # The potential nodes are those that only other pods can keep this pod off.
+            # The potential nodes are those on which only other pods can be in this pod's way.
             nodes = cache.cycle.potential_nodes(shape) & ~union(
                 self._unhelpful_nodes(view, shape).current().values()
             )

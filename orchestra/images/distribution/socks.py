@@ -41,6 +41,7 @@ def as_registry_errors(proxy: URL, server: URL) -> Iterator[None]:
         cause: BaseException = error
         while cause.__cause__ is not None:
             cause = cause.__cause__
+        # For a socket error, this is only the standard text, such as "Connection refused".
         why = socket_error_message(cause) if isinstance(cause, OSError) else error
         raise RegistryError(f"cannot connect to {name}: {why}") from error
     except (aiohttp_socks.ProxyError, aiohttp_socks.ProxyTimeoutError) as error:
@@ -48,4 +49,5 @@ def as_registry_errors(proxy: URL, server: URL) -> Iterator[None]:
     except aiohttp.ClientOSError as error:
         if not isinstance(error.__cause__, ssl.SSLError):
             raise
+        # `cause_of` puts into words why TLS with the server has failed.
         raise RegistryError(f"{through}: {cause_of(error.__cause__, server_side=False)}") from error

@@ -1,6 +1,9 @@
 """The link: remote procedure calls in both directions between a master's parent process and one child.
 
-It runs over a socket pair that only these two processes hold, so it needs no credentials and can carry
+A master may run as several processes. The parent then keeps the key-value store, and its children, which
+serve the API or run the controllers, read and write the store through their links.
+
+A link runs over a socket pair that only its two processes hold, so it needs no credentials and can carry
 pickled values. All messages of one event loop iteration are sent as one frame, with one pickle and one system
 call. A frame is an 8-byte length, followed by the pickled pair (trailer, list of messages).
 
@@ -46,7 +49,8 @@ def _reducer(cls: type) -> Callable[[Any], tuple[type, Any]]:
     return lambda value: (cls, values(value))
 
 
-# Reducers for the store's dataclasses. Pickle's default for a dataclass with slots takes three times as long.
+# Reducers for the dataclasses of the store's requests, results and events. Pickle's default for a dataclass
+# with slots takes three times as long.
 # Classes with one field are left out, because `attrgetter` returns no tuple for them.
 _REDUCERS: Final = {
     cls: _reducer(cls)
@@ -115,7 +119,8 @@ class ProcessLink(asyncio.Protocol):
     def __init__(self, service: object = None) -> None:
         self.service = service
         # Each frame carries a trailer: what `make_trailer` returns when the frame is sent. Unless that is
-        # None, the peer passes it to `on_trailer` after the frame's messages. See `linked_store.py`.
+        # None, the peer passes it to `on_trailer` after the frame's messages. `linked_store.py` uses it to
+        # send the store's current revision.
         self.make_trailer: Callable[[], Any] = lambda: None
         self.on_trailer: Callable[[Any], None] = lambda trailer: None
         self.lost = asyncio.Event()
@@ -254,7 +259,7 @@ class ProcessLink(asyncio.Protocol):
         elif kind == _CANCEL:
             if (task := self._serving.get(id_)) is not None:
                 # Deferred, so that the task starts first. A write that was sent before its cancellation is
-                # then still proposed to the store, as it would be in a single process.
+                # then still submitted to the store, as it would be in a single process.
                 self._loop.call_soon(task.cancel)
         else:
             # _FAILED. Bypass the constructor, whose parameters may differ from the exception's `args`.

@@ -1,8 +1,11 @@
 """The agent's interface to NetworkPolicy enforcement. It loads the enforcer when the node gets a policy.
 
-The rest of the agent reports pods and the master's updates (`wire.Orders`) here, and calls `enforce` before a
-pod's first process starts. Until there is a policy, this only tracks the pods. The *layout* describes the
-node's pod network, and is None if there is none.
+The enforcer installs the policies as nftables rules. The rest of the agent reports pods and the master's
+updates here, and calls `enforce` before a pod's first process starts. Until there is a policy, this only
+tracks the pods. The *layout* describes the node's pod network, and is None if there is none.
+
+A `wire.Order` is one update: an object that was added, changed or `removed`. `wire.Orders` is a message with
+several. Its `synced` is set if it completes the initial list of all objects.
 """
 
 import asyncio
@@ -24,8 +27,9 @@ class PolicyLoader:
     """Tracks the node's pods, and passes them and the master's updates to the Enforcer once there is one."""
 
     def __init__(self) -> None:
-        # The owner sets these callbacks before `open`. `save` takes a function that encodes the policies to
-        # persist, `record` records an Event about a pod, and `changed` is called when `error` has changed.
+        # The creator of this object sets these callbacks before `open`. `save` takes a function that encodes
+        # the policies to persist, `record` records an Event about a pod, and `changed` is called when `error`
+        # has changed.
         self.save: Callable[[Callable[[], bytes]], None] = lambda _: None
         self.record: Callable[[core.Pod, RecordEvent], None] = lambda _pod, _event: None
         self.changed: Callable[[], None] = lambda: None
