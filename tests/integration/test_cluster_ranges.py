@@ -10,7 +10,7 @@ import pytest
 from orchestra.base.addresses import LOCAL_API_HOST
 from orchestra.base.errors import OrchestraError
 from orchestra.master.networking import machine_networks
-from orchestra.objects.network.ranges import joined, ranges_of
+from orchestra.objects.network.ranges import comma_separated, ranges_of
 from orchestra_agent.network.kernel import netns
 from tests.integration.access.secure_master import secure_master
 from tests.needs import needs_pod_network
@@ -102,4 +102,4 @@ def test_routes_are_read_from_the_kernel():
         ("10.8.0.0/14", False, False),
         ("fd00:1::/48", True, True),
     }
-    assert joined(each for each in uplinks if each.version == 4) == "192.0.2.0/24"
+    assert comma_separated(each for each in uplinks if each.version == 4) == "192.0.2.0/24"

@@ -54,7 +54,7 @@ def cpu_count() -> int:
 
 
 def capacity(overrides: Mapping[str, str], data_dir: Path) -> dict[str, str]:
-    """The node's capacity, as quantities."""
+    """The node's capacity, as quantities. `overrides` are the amounts that the agent's settings give."""
     disk = os.statvfs(data_dir)
     found = {
         "cpu": str(cpu_count()),
@@ -70,6 +70,7 @@ def allocatable(capacity: Mapping[str, str], reserved: Mapping[str, str]) -> dic
     found = dict(capacity)
     for name, text in reserved.items():
         left = parse_quantity(capacity.get(name, "0")) - parse_quantity(text)
+        # `nanos` is a quantity's amount in billionths.
         if left.nanos < 0:
             raise OrchestraError(
                 f"--reserved {name}={text} is more than the node has: {capacity.get(name, 'none')}"
@@ -85,13 +86,16 @@ def quantities(amounts: Mapping[str, str]) -> dict[str, meta.Quantity]:
 
 def labels(name: str, isolation: str, cgroup_version: int, user_labels: Mapping[str, str]) -> dict[str, str]:
     """Returns the node's labels. `cgroup_version` is 0 without cgroups. `user_labels` override the others."""
+    # This describes what programs must be built for to run here: the CPU platform, Python and the C library.
     build_target = own_target()
     found = {
         "kubernetes.io/hostname": name,
         "kubernetes.io/os": "linux",
         "kubernetes.io/arch": build_target.platform.architecture,
-        # The node's versions of Python and of the C library, which `orchestra push` builds packages for.
+        # The node's versions of Python and of the C library. `orchestra push`, which makes an image from a
+        # folder, builds Python packages for them.
         **build_target.to_labels(),
+        # This label tells whether the node isolates its containers with namespaces.
         RUNTIME_LABEL: isolation,
         "orchestra.dev/cgroups": f"v{cgroup_version}" if cgroup_version else "none",
     }
@@ -166,9 +170,11 @@ def system_info(isolation: str) -> core.NodeSystemInfo:
         kernelVersion=os.uname().release,
         osImage=f"{image} ({board})" if board else image,
         containerRuntimeVersion=f"orchestra-{isolation}://{orchestra.__version__}",
+        # This has the versions of both Kubernetes and Orchestra, as in v1.34.3+orchestra.0.6.0.
         kubeletVersion=REPORTED_VERSION,
         kubeProxyVersion=REPORTED_VERSION,
         operatingSystem="linux",
+        # This is the platform of the installed system, which may be 32-bit on a 64-bit kernel.
         architecture=own_platform().architecture,
         swap=swap_status(_read("/proc/meminfo")),
     )

@@ -3,6 +3,10 @@
 The wrappers also end streams when the server stops, and implement etcd's "require leader" option: a client
 that sets it gets an error while the Raft group has no leader, instead of waiting. They add no deadline to
 those of the client and the store.
+
+Orchestra serves etcd's API from its own Raft-replicated store, and `Backend` is this master's member of that
+Raft group. An `RpcStatus`, such as NO_LEADER or STOPPED, is the gRPC code and message of one of etcd's
+errors.
 """
 
 import asyncio
@@ -33,7 +37,7 @@ from orchestra.store.kv.contract import NotProposed, StoreUnavailable
 log = get_logger("etcdapi")
 
 # Takes the request, and returns the response as a message or encoded. The request is encoded if the handler
-# is decorated with `with_encoded_requests`.
+# is decorated with `with_encoded_requests`, which `takes_encoded` tests.
 UnaryHandler = Callable[[Any], Awaitable[Any]]
 # Takes the request or the stream of requests, and writes its responses to the context.
 StreamHandler = Callable[[Any, Context], Awaitable[None]]
@@ -65,7 +69,7 @@ class MethodFactory:
     def methods(
         self, service: ServiceDescriptor, handlers: Mapping[str, UnaryHandler | StreamHandler]
     ) -> Iterator[Method]:
-        """Yields the methods of a service, given the handler for each method's name."""
+        """Yields each method of a service, bound to the handler that `handlers` has for its name."""
         for method in service.methods:
             handler: Any = handlers[method.name]
             if method.client_streaming or method.server_streaming:
@@ -139,11 +143,13 @@ class MethodFactory:
                     task.cancel(_NO_LEADER)
 
     async def _fail(self, context: Context, error: Exception) -> NoReturn:
+        # `context.abort` raises Aborted, so the handler has set the call's status already.
         if isinstance(error, Aborted):
             raise error
         await context.abort(*self._status(error))
 
     def _status(self, error: Exception) -> RpcStatus:
+        # This covers etcd's own errors, and the requests that the store or Raft has refused.
         status = status_of(error)
         if status is not None:
             return status

@@ -66,8 +66,8 @@ def master_arguments(options: Any) -> list[str]:
     """Validates the flags, and returns those that are set as arguments for a master. Raises: UsageError."""
     requested = requested_ranges(options)
     values = (
-        ranges.joined(requested.pods),
-        ranges.joined(requested.services),
+        ranges.comma_separated(requested.pods),
+        ranges.comma_separated(requested.services),
         requested.domain,
         requested.pool,
     )

@@ -16,7 +16,7 @@ from orchestra.cli.printing.members import UNREACHABLE, sorted_members
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.member import fetch_members_with_health
 from orchestra.objects.kinds import NODE, SERVICE, SERVICE_CIDR
-from orchestra.objects.network.ranges import KUBERNETES, joined, ranges_of
+from orchestra.objects.network.ranges import KUBERNETES, comma_separated, ranges_of
 from orchestra.objects.printers.ages import human_duration
 from orchestra.objects.strategies.node import node_status
 from orchestra.pb import api_v1_pb2 as api
@@ -91,8 +91,8 @@ async def _network_lines(session: Session) -> list[str]:
     # `pool` has the addresses for LoadBalancer Services, and `joined` formats a list of CIDRs.
     pool = f"; load balancers {ranges.pool}" if ranges.pool else ""
     return [
-        f"Network: pods {joined(ranges.pods)}; services {joined(ranges.services)}{pool}; domain "
-        f"{ranges.domain}"
+        f"Network: pods {comma_separated(ranges.pods)}; services {comma_separated(ranges.services)}{pool}; "
+        f"domain {ranges.domain}"
     ]
 
 

@@ -1,5 +1,7 @@
 """References to objects in the Insight service's answers, and the application to which an object belongs.
 
+Insight is the gRPC service that diagnoses the cluster's health, for the dashboard and for `orchestra why`.
+
 The dashboard groups pods into "applications". An application is a top-level workload (a Deployment rather
 than its ReplicaSet, a CronJob rather than its Job), any other controller, or a pod without a controller. The
 module does no I/O.
@@ -19,6 +21,7 @@ from orchestra.pb import insight_v1_pb2 as pb
 
 # A pseudo kind. The static pods that have the same name on different nodes form one application of this kind.
 STATIC_PODS: Final = "StaticPods"
+# The built-in kinds that have a pod template and create pods or Jobs from it, by API group and kind name.
 WORKLOAD_KINDS_BY_NAME: Final = {(kind.group, kind.kind): kind for kind in WORKLOADS}
 # The kinds of workloads that another workload creates, each with the kind of that parent.
 _PARENT_KINDS: Final = {kinds.REPLICA_SET: kinds.DEPLOYMENT, kinds.JOB: kinds.CRON_JOB}
@@ -85,9 +88,12 @@ def application_of_pod(pod: core.Pod, find: FindObject) -> ObjectName:
     name = ObjectName.of(pod)
     owner = controller_of(pod)
     if owner is None:
+        # A mirror pod has the name of its static pod, followed by that of its node.
         stem = name.name.removesuffix(f"-{pod.spec.nodeName}")
-        # Only the mirror pod of a static pod has such a hash.
-        return name._replace(kind=STATIC_PODS, name=stem) if mirrored_hash(pod) else name
+        # This reads the annotation with the static pod's hash, which only a mirror pod has.
+        is_mirror_pod = bool(mirrored_hash(pod))
+        return name._replace(kind=STATIC_PODS, name=stem) if is_mirror_pod else name
+    # A Deployment's ReplicaSet is named after it, followed by the value of the label pod-template-hash.
     suffix = f"-{pod.metadata.labels.get(HASH_LABEL)}"
     is_of_deployment = owner.workload is kinds.REPLICA_SET and owner.name.endswith(suffix)
     if is_of_deployment and find(kinds.REPLICA_SET, owner.namespace, owner.name) is None:

@@ -29,7 +29,14 @@ from orchestra.base.system.local_sockets import machine_addresses
 from orchestra.master.networking import machine_networks, range_choice
 from orchestra.master.settings import MasterSettings, host_of
 from orchestra.objects.kinds import SERVICE_CIDR
-from orchestra.objects.network.ranges import KUBERNETES, POOL, ClusterRanges, joined, pool_networks, ranges_of
+from orchestra.objects.network.ranges import (
+    KUBERNETES,
+    POOL,
+    ClusterRanges,
+    comma_separated,
+    pool_networks,
+    ranges_of,
+)
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.informer import Informer
@@ -169,7 +176,12 @@ class MasterNetwork:
         if ranges == self.ranges:
             return
         self.update(ranges)
-        log.info("ranges", pods=joined(ranges.pods), services=joined(ranges.services), domain=ranges.domain)
+        log.info(
+            "ranges",
+            pods=comma_separated(ranges.pods),
+            services=comma_separated(ranges.services),
+            domain=ranges.domain,
+        )
         # All masters of the cluster derive the same name for their reservations.
         own = new.metadata.uid[-12:]
         blocks = (*ranges.pods, *ranges.services)

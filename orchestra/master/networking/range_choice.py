@@ -10,7 +10,7 @@ from ipaddress import ip_network
 
 from orchestra.base.errors import OrchestraError
 from orchestra.master.networking.machine_networks import KernelRoute
-from orchestra.objects.network.ranges import ClusterRanges, Network, joined, pool_networks
+from orchestra.objects.network.ranges import ClusterRanges, Network, comma_separated, pool_networks
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN
 
 # The flags for the two kinds of range. They also identify the kind in the functions below.
@@ -51,7 +51,8 @@ def choose(
 ) -> tuple[ClusterRanges, list[str]]:
     """Returns the ranges of a new cluster, and a log message for each default range that had to be avoided.
 
-    `requested` has the ranges from the flags. Its `pool` is the text of --load-balancer-pool. `versions` are
+    `requested` has the ranges from the flags. Its `pool` is the text of --load-balancer-pool, the addresses
+    for LoadBalancer Services, and its `domain` is the DNS domain (by default cluster.local). `versions` are
     the IP versions to use if no flag names a range. `routes` is this machine's routing table, and `reserved`
     are the ranges of other clusters on this machine.
 
@@ -68,7 +69,8 @@ def choose(
     used |= dict.fromkeys(own, "another range of this cluster")
     versions = [int(each.version) for each in requested.pods or requested.services] or versions
     notes: list[str] = []
-    # The networks into which a pod range must never grow. An agent route leads to Orchestra's own pods.
+    # The networks into which a pod range must never grow. An "agent route" is none of them: it goes through
+    # a device that Orchestra's node daemon (the agent) has created for its pods.
     obstacles = [*(route.network for route in routes if not route.is_agent_route), *own]
     pods = requested.pods or tuple(
         _first_free_range(_PODS, each, used, notes, obstacles) for each in versions
@@ -143,8 +145,8 @@ def describe_overlap(ranges: ClusterRanges, routes: Sequence[KernelRoute]) -> st
 def check_flags_match(requested: ClusterRanges, stored: ClusterRanges) -> None:
     """Raises OrchestraError if a master's flag contradicts the ranges that the cluster has stored."""
     for flag, wanted, actual in (
-        (_PODS, joined(requested.pods), joined(stored.pods)),
-        (_SERVICES, joined(requested.services), joined(stored.services)),
+        (_PODS, comma_separated(requested.pods), comma_separated(stored.pods)),
+        (_SERVICES, comma_separated(requested.services), comma_separated(stored.services)),
         ("--cluster-domain", requested.domain, stored.domain),
     ):
         if wanted and wanted != actual:

@@ -86,11 +86,11 @@ class ClusterRanges:
         """Builds the ServiceCIDR `kubernetes` that stores these ranges."""
         cidr = networking.ServiceCIDR()
         cidr.metadata.name = KUBERNETES
-        cidr.metadata.annotations.update({POD_CIDRS: joined(self.pods), DOMAIN: self.domain})
+        cidr.metadata.annotations.update({POD_CIDRS: comma_separated(self.pods), DOMAIN: self.domain})
         if self.pool:
             cidr.metadata.annotations[POOL] = self.pool
         if self.pod_limits:
-            cidr.metadata.annotations[POD_CIDR_LIMITS] = joined(self.pod_limits)
+            cidr.metadata.annotations[POD_CIDR_LIMITS] = comma_separated(self.pod_limits)
         cidr.spec.cidrs.extend(map(str, self.services))
         return cidr
 
@@ -118,7 +118,7 @@ def split(text: str) -> list[str]:
     return [word.strip() for word in text.split(",") if word.strip()]
 
 
-def joined(networks: Iterable[Network]) -> str:
+def comma_separated(networks: Iterable[Network]) -> str:
     """Joins ranges with commas, as flags and annotations spell them."""
     return ",".join(map(str, networks))
 

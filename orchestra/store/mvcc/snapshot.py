@@ -1,7 +1,8 @@
 """Serializes the key-value state machine as a Raft snapshot, and restores it.
 
-A snapshot is a sequence of small `SnapshotChunk` messages (protos/orchestra/pb/store_v1.proto), in this
-order:
+The state has etcd's data model: revisions, leases, alarms (NOSPACE and CORRUPT), and a "history" of the
+changes that have not been compacted yet. A snapshot is a sequence of small `SnapshotChunk` messages
+(protos/orchestra/pb/store_v1.proto), in this order:
 
     head       the applied index, the revisions and the alarms
     leases     sorted by id
@@ -42,6 +43,7 @@ def snapshot(machine: KvStateMachine) -> Iterator[bytes]:
         compact_revision=machine.compact_revision,
         alarms=[pb.Alarm(member=raised.member, alarm=raised.alarm) for raised in machine.alarms.raised()],
     )
+    # `remaining_seconds` is the time that a lease gets when a new Raft leader takes over.
     leases = [
         (record.lease, record.ttl_seconds, record.remaining_seconds)
         for record in sorted(machine.leases.values(), key=lambda record: record.lease)
@@ -157,6 +159,7 @@ def restore(chunks: Iterable[bytes], known: KeyIndex[KeyValue] | None = None) ->
         machine.load(map(decode_record, chunk.base), map(decode_record, chunk.history))
     if not has_head:
         raise ValueError("the snapshot has no head")
+    # A snapshot records only each key's lease, so each lease's set of keys is rebuilt from that.
     machine.attach_leases()
     return machine
 

@@ -3,6 +3,11 @@
 `Http2Channel` creates the call, which then waits for a connection and for a free HTTP/2 stream, and sends its
 requests. The `ClientConnection` passes it the stream's events, and it buffers responses until the caller
 reads them.
+
+A connection's `http2` is its HTTP/2 protocol state, and its `sender` queues outgoing frames until the
+connection is flushed. `framed` adds gRPC's length prefix to a message, and `parsed` decodes a received one.
+The module `causes` has the error texts for common failures. The public methods without a docstring behave
+like those of a call in `grpc.aio`.
 """
 
 import asyncio
@@ -90,6 +95,7 @@ class ClientCall:
         self._method = method
         self._timeout = timeout
         self._metadata = metadata
+        # COMPRESSED is the metadata entry with which a caller asks for its requests to be sent with gzip.
         self._compresses = COMPRESSED in metadata
         # None until the channel is connected.
         self._connection: ClientConnection | None = None
@@ -166,6 +172,7 @@ class ClientCall:
                 self.end(Code.INTERNAL, f"metadata that HTTP cannot carry: {error}", sent=False)
                 return
         stream = self._stream = connection.sender.open()
+        # The connection passes a stream's events to its owner.
         stream.owner = self
         self._messages = MessageBuffer(
             connection.sender,
@@ -223,6 +230,7 @@ class ClientCall:
             self._wake()
             return
         if self._response_headers is None:
+            # In gRPC's Trailers-Only response, the first block of headers is also the last.
             self._response_headers = ResponseHeaders(block.fields)
             trailers = Trailers(block.fields, first=True)
         else:
@@ -250,7 +258,7 @@ class ClientCall:
         if self._response_headers is None:
             raise StreamFailure(ErrorCode.PROTOCOL_ERROR, "data without headers")
         if self._response_headers.code is not None:
-            # Discard the body of an HTTP error.
+            # Discard the body of an HTTP error. `consumed` gives its bytes back to the flow-control window.
             self._connection.sender.consumed(self._stream, len(data))
         else:
             try:
@@ -325,6 +333,7 @@ class ClientCall:
         self.on_writable()
         self._channel.calls.discard(self)
         if self._connection is not None:
+            # This lets the connection start the calls that wait for a free stream.
             self._connection.stream_ended()
         callbacks, self._callbacks = self._callbacks, []
         for callback in callbacks:
@@ -405,6 +414,7 @@ class ClientCall:
             assert self._stream is not None
             sent = self._connection.sender.send_data(self._stream, framed(data, self._compresses))
             self._connection.flush_soon()
+            # Flow control may have held back some of the data.
             if not sent:
                 self._writable = self._connection.loop.create_future()
                 await self._writable

@@ -19,7 +19,7 @@ from orchestra.base.errors import Forbidden
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
 from orchestra.objects.network.node_ranges import TakenRanges, doubled_range, node_prefix
-from orchestra.objects.network.ranges import KUBERNETES, POD_CIDRS, Network, joined, ranges_of, split
+from orchestra.objects.network.ranges import KUBERNETES, POD_CIDRS, Network, comma_separated, ranges_of, split
 from orchestra.objects.pods.isolation import RUNTIME_LABEL
 from orchestra.objects.pods.network import NETWORK_LABEL, PODS, VXLAN
 from orchestra.objects.validation.addresses import FAMILIES, cidr_problem, ip_problem
@@ -137,7 +137,9 @@ class PodCidrAllocator:
                         Reservation(key, b"", revision=kv.mod_revision if kv else 0)
                         for key, kv in zip(keys, found, strict=True)
                     ]
-                    return ReservationSet(reservations, [Put(LAST_KEY, joined(self._last.values()).encode())])
+                    return ReservationSet(
+                        reservations, [Put(LAST_KEY, comma_separated(self._last.values()).encode())]
+                    )
             return NO_RESERVATIONS
 
         try:
@@ -219,7 +221,7 @@ class PodCidrAllocator:
 
         def replace(live: networking.ServiceCIDR) -> None:
             blocks = (wider if each == cluster_range else each for each in ranges_of(live).pods)
-            live.metadata.annotations[POD_CIDRS] = joined(blocks)
+            live.metadata.annotations[POD_CIDRS] = comma_separated(blocks)
 
         async with self._widening:
             await self._cidrs.wait_revision(self._objects.store.revision)

@@ -1,9 +1,14 @@
-"""Reads and writes the inventory, which is the list of hosts that `orchestra fleet` manages.
+"""Reads and writes the inventory: the hosts on which `orchestra fleet` installs a cluster over SSH.
 
 The hosts come from command-line arguments, from a YAML file in Orchestra's own format, or from an Ansible
-inventory, which `ansible.py` reads. `docs/inventory.md` describes the formats. A `TreeNode` here is a parsed
-YAML value with its line number, not a Kubernetes Node; its `members` are the entries of a mapping. The line
-number 0 means that an error concerns no particular line.
+inventory, which `ansible.py` reads. `docs/inventory.md` describes the formats. A host's `target` is the name
+or address that ssh connects to, and its `address` is where other hosts reach it. Its `name` is that of its
+node, and its `roles` say whether it runs a "master" (control plane), an "agent" (node daemon) or both.
+
+A `TreeNode` here is a parsed YAML value with its line number, not a Kubernetes Node; its `members` are the
+entries of a mapping. `mapping_entries` returns them and refuses unknown keys, `text_of` returns a scalar as
+it is written, and `name_of` returns one that must be a DNS subdomain. The line number 0 means that an error
+concerns no particular line.
 """
 
 import re
@@ -43,6 +48,7 @@ _YAML_START = re.compile(r"---|\{|- |[^\s=]*[^\s=:]:(\s|$)")
 
 def parse_hosts(patterns: Iterable[str]) -> tuple[InventoryHost, ...]:
     """Returns the hosts named by arguments of the form [user@]host[:port]. Raises: UsageError."""
+    # `add_host` stores each host under a key that identifies its machine, and refuses a duplicate.
     hosts: dict[tuple[object, ...], InventoryHost] = {}
     try:
         for pattern in patterns:
@@ -55,6 +61,7 @@ def parse_hosts(patterns: Iterable[str]) -> tuple[InventoryHost, ...]:
 
 def load_inventory(path: Path) -> Inventory:
     """Reads an inventory file in any supported format. Raises: OrchestraError, with the file and the line."""
+    # This puts the file's path and the line number before the message of any error.
     with locate_errors(path):
         text = read_text(path)
         # A dynamic inventory is a program, and a vault is encrypted.
@@ -120,7 +127,7 @@ def _read_orchestra_format(root: TreeNode) -> Inventory:
 
 
 def _read_entry(entry: TreeNode, shared: InventoryHost) -> Iterable[InventoryHost]:
-    """Yields the hosts of one entry of the list `hosts`. An entry with a range names several."""
+    """Yields the hosts of one entry of the list `hosts`. One with a range, like pi[1:6], names several."""
     pattern = mapping_entries(entry, "a host", ("host", *_HOST_KEYS)).get("host") if entry.members else entry
     if pattern is None:
         raise InventoryError(entry.line, 'this entry needs "host:", the name or address for ssh')
@@ -132,6 +139,7 @@ def _read_entry(entry: TreeNode, shared: InventoryHost) -> Iterable[InventoryHos
 
 
 def _with_settings(host: InventoryHost, node: TreeNode, keys: Iterable[str]) -> InventoryHost:
+    """Returns a copy of the host with the values that the YAML mapping `node` has for `keys`."""
     for key in keys:
         if key in node.members:
             host = with_setting(host, key, node.members[key])

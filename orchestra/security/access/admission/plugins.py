@@ -44,7 +44,7 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.kinds.families import RoleBindingLike
 from orchestra.objects.network.cluster_ips import addresses_of
-from orchestra.objects.network.ranges import joined, service_networks
+from orchestra.objects.network.ranges import comma_separated, service_networks
 from orchestra.objects.pods.admission.pod_security import LABEL_PREFIX, PRIVILEGED, level_of, violations
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import rbac
@@ -383,7 +383,7 @@ class OutOfRangeAddressWarning(_CallerPlugin):
             networks = service_networks(cidrs.list())
             if networks and not any(ip_address(address) in each for each in networks):
                 CALLER.get().warn(
-                    f"the cluster IP {address} is outside of the service range {joined(networks)}: "
+                    f"the cluster IP {address} is outside of the service range {comma_separated(networks)}: "
                     "it hides any machine with that address from pods and nodes"
                 )
 

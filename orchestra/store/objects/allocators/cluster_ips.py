@@ -1,10 +1,15 @@
-"""Allocates cluster IPs to Services, for the admission plugin `ServiceAllocation`.
+"""Allocates cluster IPs to Services, for the admission plugin that runs when a Service is written.
 
 Each allocated address is recorded as an IPAddress object. The allocator writes nothing itself. It returns
-"reservations", which create and delete these objects in the transaction that writes the Service.
+"reservations", which create and delete these objects in the transaction that writes the Service. A
+`ReservationSet` takes the records to create, and then the operations that delete others.
 
-Addresses come from the ServiceCIDRs. The one named `kubernetes` also records the cluster's other ranges, such
-as the pod CIDRs. An address is "held" if the Service has it already, and so needs no new reservation.
+Addresses come from the ServiceCIDRs. The one named `kubernetes` (the constant KUBERNETES) also records the
+cluster's other ranges, such as the pod CIDRs, and `ranges_of` reads them from it. An address is "held" if it
+is allocated to the Service already, and so needs no new reservation.
+
+A `GuardedStore` is the etcd-like key-value store, with a deadline on each call. A kind's `prefix` begins the
+keys of all its objects there.
 """
 
 import random
@@ -20,7 +25,7 @@ from orchestra.objects.network.ranges import (
     KUBERNETES,
     ClusterRanges,
     Network,
-    joined,
+    comma_separated,
     ranges_of,
     service_networks,
 )
@@ -116,8 +121,9 @@ class ClusterIpAllocator:
             for index, address in enumerate(rules.addresses_of(new)):
                 if address in held:
                     continue
-                hint = f"leave it out, or use an address of {joined(networks)}"
+                hint = f"leave it out, or use an address of {comma_separated(networks)}"
                 if why := rules.why_address_forbidden(new, address, ranges):
+                    # `address_path` is the address's field: spec.clusterIP, or spec.clusterIPs[1].
                     errors.invalid(address_path(index), address, f"{why}: {hint}")
                 elif strict and not any(ip_address(address) in each for each in networks):
                     why = f"failed to allocate IP {address}: {_OUT_OF_RANGE_MESSAGE}: {hint}"
@@ -147,6 +153,7 @@ class ClusterIpAllocator:
                 held.append(address)
             if address in held or (kv is None and not rules.why_address_forbidden(service, address, ranges)):
                 kept.append(address)
+        # HEADLESS is the value "None".
         if spec.clusterIP != HEADLESS:
             spec.ClearField("clusterIP")
             spec.clusterIPs[:] = kept
@@ -183,12 +190,15 @@ class ClusterIpAllocator:
         del spec.clusterIPs[:]
         for index, family in enumerate(spec.ipFamilies):
             fitting = [each for each in networks if f"IPv{each.version}" == family]
+            # `api_address` is the cluster IP of the Service `kubernetes`.
             address = named.get(family) or await self._pick_free_address(
                 service, fitting, str(ranges.api_address)
             )
             spec.clusterIPs.append(address)
             if address not in held:
                 record = encode_for_storage(self._prepare_create(rules.build_ip_address(service, address)))
+                # If another write takes the address first, a user who has named it gets this error. With
+                # None, the write is retried with a new choice.
                 conflict_error = (
                     partial(self._already_allocated_error, service, index) if family in named else None
                 )
@@ -223,13 +233,14 @@ class ClusterIpAllocator:
         raise forbidden(
             SERVICE.resource,
             name,
-            f"no cluster IP of {joined(networks)} is free: "
+            f"no cluster IP of {comma_separated(networks)} is free: "
             "delete a Service, or create a ServiceCIDR with another range",
         )
 
     def _already_allocated_error(self, service: core.Service, index: int, kv: KeyValue) -> Invalid:
         record = self._decoder.decode(IP_ADDRESS, kv)
         address = record.metadata.name
+        # This is the IPAddress's spec.parentRef, as in `services/default/web`.
         holder = parent_text(record)
         why = f'Invalid value: "{address}": provided IP is already allocated (by {holder})'
         return invalid(SERVICE.kind, service.metadata.name, [Violation(address_path(index), why)])

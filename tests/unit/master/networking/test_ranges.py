@@ -16,7 +16,7 @@ from orchestra.master.networking.cluster_ranges import MasterNetwork
 from orchestra.master.networking.machine_networks import KernelRoute
 from orchestra.master.networking.range_choice import choose
 from orchestra.objects.network.node_ranges import TakenRanges
-from orchestra.objects.network.ranges import joined
+from orchestra.objects.network.ranges import comma_separated
 from orchestra.pb import trust_v1_pb2
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.objects import ObjectStore
@@ -78,7 +78,7 @@ def test_up_passes_the_flags_on():
 )
 def test_defaults_avoid_what_is_in_use(line, version, route, device, ranges, notes):
     chosen, said = choose(asked(line), [version], [KernelRoute(ip_network(route), device)], [])
-    assert (joined((*chosen.pods, *chosen.services)), len(said)) == (ranges, notes)
+    assert (comma_separated((*chosen.pods, *chosen.services)), len(said)) == (ranges, notes)
 
 
 @pytest.mark.parametrize(
@@ -94,7 +94,7 @@ def test_defaults_avoid_what_is_in_use(line, version, route, device, ranges, not
 )
 def test_a_default_pod_range_has_room_for_thousands_of_nodes(line, version, route, limits):
     chosen, _ = choose(asked(line), [version], [KernelRoute(ip_network(route), "eth0")], [])
-    assert joined(chosen.pod_limits) == limits
+    assert comma_separated(chosen.pod_limits) == limits
 
 
 def test_a_flag_that_overlaps_is_refused():
