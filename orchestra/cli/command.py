@@ -1,6 +1,7 @@
 """The definition of a command of the `orchestra` command line, and the formatting of its help.
 
-Each verb's module lists its commands in a tuple `COMMANDS`, where `main.py` looks them up.
+Each verb's module lists its commands in a tuple `COMMANDS`, where `main.py` looks them up. A `Session` is one
+run of a command: its flags' values, its arguments, its API client and its output.
 """
 
 from collections.abc import Callable, Coroutine, Sequence
@@ -27,8 +28,8 @@ class Command(NamedTuple):
     examples: str = ""
     run: Callable[[Session], Coroutine[Any, Any, int]] | None = None
     commands: tuple["Command", ...] = ()
-    # Takes the place of `run` in commands that are called outside an event loop, such as `up`, `master` and
-    # `agent`, which create their own. They work only on Linux.
+    # Takes the place of `run` in commands that are called outside an event loop and create their own, such as
+    # the daemons `master` and `agent`, and `up`, which runs a local cluster. They work only on Linux.
     run_standalone: Callable[[Session], int] | None = None
     # Whether the arguments after `--` are a command to run in a container. Otherwise they are ordinary
     # arguments.
@@ -69,8 +70,10 @@ def _flag_help(flags: Sequence[Flag]) -> str:
         if flag.type == "bool":
             shown = str(default).lower()
         elif flag.type == "duration":
+            # The value is a number of seconds.
             shown = f"{default:g}s"
         elif flag.type in ("list", "array"):
+            # Both types collect repeated flags. A "list" is also split at commas.
             shown = "[]"
         else:
             shown = repr(default) if isinstance(default, str) else str(default)

@@ -8,6 +8,11 @@ It applies a container's imagePullPolicy, shares a pull between concurrent calle
 - The *masters* run a built-in registry, which is asked first for names without a registry host. Other nodes
   (*peers*) can supply the layers of its images.
 - A *pushed folder* is an image of that registry that has no base image, and runs on the node's own files.
+- A tag has *moved* when the masters have told the node that it now names another image in their registry.
+- A *record* is the metadata of one local image. Its `names` map each name to the sequence number of the pull
+  that has set it, and its `parts` are the base names of the image's files and folders in the store.
+- An image name is *qualified* as Docker does it: nginx:1 becomes docker.io/library/nginx:1. A record's
+  `full_name` does that too, except for images of the built-in registry.
 """
 
 import asyncio
@@ -83,6 +88,8 @@ class NodeImages:
         # Takes the id of an image in the masters' registry, and returns the base URLs of the peers that serve
         # its layers.
         self.peers: Callable[[str], Awaitable[Sequence[str]]] = _no_peers
+        # The paths of the store's directories. Its `discard` moves files and folders to the directory
+        # `trash`, from which they are deleted later.
         self._layout = ImageStoreLayout(data_dir.resolve() / "images")
         self.registries = registries
         self._masters = masters
@@ -119,6 +126,7 @@ class NodeImages:
         """
         if id_maps is not None and self._layout.adopt_id_maps(id_maps):
             log.warning("images will be pulled again, because the agent's uid and gid maps have changed")
+        # This discards unfinished folders, and those that a power cut may have damaged.
         self._layout.recover()
         for folder in list_entries(self._layout.records):
             try:
@@ -309,6 +317,7 @@ class NodeImages:
         removed if the unused images are too small for that, unless the disk has run out of inodes.
         """
         budget = DiskBudget(self._layout.root, disk_thresholds(self._layout.root, self.eviction))
+        # This is what may still be used before the disk reaches the eviction thresholds.
         bytes_before, inodes_before = budget.remaining()
         unused = sum(each.image.size_bytes for each in self._records.values() if not self._is_needed(each))
         if inodes_before and unused < bytes_before:
@@ -351,7 +360,13 @@ class NodeImages:
     async def _handle_replies(
         self, job: PullerJob, pull: _Pull, present: LocalImageRecord | None
     ) -> LocalImageRecord:
-        """Handles the puller's messages for one pull, and registers the resulting image."""
+        """Handles the puller's messages for one pull, and registers the resulting image.
+
+        The first message has the image's `id` and `parts`, the name of its record's folder (`key`), and the
+        digest of the pull secret that was accepted (`secret`). It has no `id` if the job's flags
+        `only_masters` and `only_folders` leave no image. `unanswered` is the error if the masters could not
+        be asked.
+        """
         try:
             found = await job.receive()
         except ImageFailure as error:
@@ -457,6 +472,8 @@ class NodeImages:
         async with self._folders_lock:
             needed = {part for record in self._records.values() for part in record.parts}
             needed.update(*(pull.parts for pull in self._pulls))
+            # These directories hold unfinished downloads, compressed layers, records, the results of
+            # `flatten`, and unpacked layers.
             found = list_entries(layout.partial, layout.blobs, layout.records, layout.flat, layout.layers)
             layout.discard(path for path in found if path.name not in needed)
             if list_entries(layout.trash):

@@ -4,6 +4,12 @@ The handlers in `reading.py`, `writing.py` and `watching.py` create one `ObjectR
 `encoded` always is an object as serialized protobuf. A view is a second API version of a built-in kind that
 has its own message type, such as `autoscaling/v1`; objects are converted to it here. Custom objects (those of
 CustomResourceDefinitions) are converted between versions by the store.
+
+A `RestCall` is one HTTP request. Its `resource` is the kind in the API version that the URL names, and
+`resource.stored` describes that kind as the store has it. The `message` of either is its protobuf class. A
+`ResponseFormat` is the result of content negotiation: `as_kind` and `as_version` are the kind, such as Table,
+and the apiVersion to which the client wants the response converted, or "". A `BodyType` is the apiVersion,
+kind and protobuf class of an object in a body, and `typed_json` writes an object as JSON with the first two.
 """
 
 import json
@@ -99,6 +105,7 @@ class ObjectRenderer:
         if self.included == "Metadata":
             self.type = formats.metadata_type(response_format.as_version)
         else:
+            # For a custom kind, a BodyType also has the kind of its lists.
             custom_list = "" if resource.stored.is_built_in else resource.list_kind
             self.type = BodyType(resource.api_version, resource.kind, resource.message, custom_list)
 
@@ -139,6 +146,7 @@ class ObjectRenderer:
 
     async def object_response(self, encoded: bytes, status: int = 200) -> HttpResponse:
         """Returns the response with one encoded object."""
+        # A large or complex object is converted in a thread. "encoding" names the queue for such work.
         if estimate_work_bytes(encoded) > OFFLOAD_THRESHOLD_BYTES and (
             self.response_format.media_type != formats.PROTOBUF or self._resource.is_view
         ):
@@ -146,7 +154,8 @@ class ObjectRenderer:
         return self._render_response(encoded, status)
 
     def _render_response(self, encoded: bytes, status: int) -> HttpResponse:
-        # Terraform does not get to see the annotations that Orchestra adds.
+        # If the client is Terraform, this omits the annotations that Orchestra adds, because Terraform would
+        # plan to remove them. The store keeps them.
         encoded = without_hidden_annotations(
             self._call.request.header("user-agent"), self._resource.stored, encoded
         )
@@ -164,7 +173,7 @@ class ObjectRenderer:
         return await self.object_response(with_expanded_fields(obj).SerializeToString(), status)
 
     async def send_list(self, metadata: meta.ListMeta, items: Sequence[bytes]) -> HttpResponse | None:
-        """Answers with a list of encoded objects."""
+        """Answers with a list of encoded objects. Returns None if it has streamed the response itself."""
         if self.response_format.as_kind == TABLE:
             head = self._table_head(to_json(metadata), has_columns=True)
             pieces = formats.encode_document_with_items(self.response_format, head, "rows", self._rows(items))

@@ -6,7 +6,8 @@ This module checks the metadata, and leaves the rest to the kind's strategy, its
 The checks expect objects that have their defaults. They change nothing, and see no other object: the store
 checks what depends on other objects, such as a name that is taken. A check reports at most 1000 violations.
 
-A workload *sleeps* while it is scaled to zero for being idle. Annotations turn that on.
+A workload *sleeps* while it is scaled to zero for being idle. It opts in to that with an annotation, and
+`validate_sleeping` and `sleeping_warnings` check its scale-to-zero annotations.
 """
 
 from collections.abc import Iterator
@@ -64,6 +65,8 @@ def validate_update(new: ApiObject, old: ApiObject, subresource: str = "") -> li
         strategy.subresources[subresource].validate(errors, new, old)
     else:
         has_new_spec = getattr(new, "spec", None) != getattr(old, "spec", None)
+        # An object that an earlier release has stored may lack newer defaults. They are added to `old`, so
+        # that they do not count as changes of immutable fields.
         strategy.validate_update(errors, new, with_defaults(old) if has_new_spec else old)
     return errors.violations
 
@@ -121,6 +124,7 @@ def _object_violations(obj: ApiObject) -> list[Violation]:
 
 def _validate_object(errors: FieldErrors, obj: ApiObject) -> None:
     kind = kind_of(obj)
+    # `name_syntax` names the function in `names` that checks the kind's names, such as "dns_subdomain".
     validate_metadata(errors, obj.metadata, kind, getattr(names, strategy_of(kind).name_syntax))
     strategy_of(kind).validate(errors, obj)
     if kind in SCALE_TO_ZERO_KINDS:

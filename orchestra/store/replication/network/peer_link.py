@@ -64,6 +64,7 @@ def size_of(message: PeerMessage) -> int:
         # Each chunk also carries the snapshot's metadata, which lists the members.
         return _OVERHEAD_BYTES * 4 + len(message.data)
     if isinstance(message, Propose):
+        # A follower forwards these commands (writes to the store) to the Raft leader.
         return _OVERHEAD_BYTES + sum(len(command) + _COMMAND_OVERHEAD_BYTES for command in message.commands)
     return _OVERHEAD_BYTES
 
@@ -135,7 +136,8 @@ class PeerLink:
         self._last_logged_reason = ""
         # The address and the TLS settings of the last stream that the peer accepted.
         self._endpoint: tuple[str, Tls | None] | None = None
-        # Created when it is first needed, because it starts a thread.
+        # While the event loop is too late to send Raft's heartbeats, this tells the peer that this member is
+        # alive, which prevents an election. It is created when first needed, because it starts a thread.
         self._busy_notifier: BusyNotifier | None = None
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"peer/{peer:x}")
 
@@ -161,7 +163,11 @@ class PeerLink:
         self._wake_sender.set()
 
     def report_on_time(self, term: int) -> None:
-        """Records that the event loop is on time, for the thread that reports to the peer when it is late."""
+        """Tells the BusyNotifier that the event loop is running without delay.
+
+        `term` is the Raft term in which the peer expects heartbeats or their responses from this member, or 0
+        if it expects none.
+        """
         if self._busy_notifier is None and term:
             self._busy_notifier = BusyNotifier(lambda: self._endpoint if self._open else None, self._metadata)
         if self._busy_notifier is not None:
@@ -302,6 +308,8 @@ class PeerLink:
 def cause_of(error: BaseException) -> str:
     """Returns the reason why a peer cannot be reached, worded for the operator."""
     if isinstance(error, CallError):
+        # A status that an Orchestra server has sent has its own message. For a failure of the connection,
+        # `cause` is a short text such as "connection refused".
         return from_call_error(error).message if is_from_orchestra(error) else error.cause
     if isinstance(error, TimeoutError):
         return "it does not answer"
