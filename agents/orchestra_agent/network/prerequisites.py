@@ -1,8 +1,12 @@
 """Checks whether a machine can have a pod network, in which pods get addresses of their own.
 
-`NodeNetwork` runs these checks, and lets pods share the node's network if one of them fails. Each check
-returns a message for users about the obstacle, or "" if there is none. A rootless agent runs as an ordinary
-user, and has its pod network in a separate network namespace.
+The agent runs these checks when it sets up the node's network, and lets pods share that network if one of
+them fails. Each check returns a message for users about the obstacle, or "" if there is none. A rootless
+agent runs as an ordinary user, and has its pod network in a separate network namespace. `in_pod_network` runs
+a function in the namespace that has the pod network.
+
+A `NetworkLayout` has the node's InternalIP (`address`), the names of its network devices (`names`), and the
+cluster's address ranges in each IP family.
 """
 
 from collections.abc import Iterable, Mapping
@@ -32,7 +36,8 @@ def check_agent(network_flag: str, isolation: str) -> str:
     if network_flag == HOST:
         return "the agent runs with --network=host"
     if not is_host_root() and not netns.pod_network.is_rootless:
-        # An ordinary user needs a user namespace first, and then a network namespace within it.
+        # An ordinary user needs a user namespace first, and then a network namespace within it. The first two
+        # values say why each could not be set up. NOT_ROOT is the message if neither gives a reason.
         return user_ids.agent_namespace.why_not or netns.pod_network.unavailable_reason or NOT_ROOT
     if isolation != NAMESPACES:
         return "the agent runs pods without namespaces"
@@ -47,7 +52,8 @@ def check_address(layout: NetworkLayout) -> str:
         return ""
     if layout.address.version == 6:
         return "an ordinary user's pod network needs a node with an IPv4 address"
-    # A namespace that was created for a cluster on loopback has no tunnel to other machines.
+    # A namespace that was created for a cluster on loopback has no VXLAN tunnel to other machines, and so no
+    # source address for one. With --stop-pods, the agent stops its pods when it exits.
     if not layout.address.is_loopback and netns.pod_network.tunnel_source is None:
         return "the node's address is no longer on loopback: run the agent once with --stop-pods"
     return ""
@@ -65,6 +71,7 @@ def find_overlap(layout: NetworkLayout, routes: Iterable[Route], links: Mapping[
     """Does the work of `check_overlap` for the given routes. `links` maps each ifindex to a device name."""
     for route in routes:
         # The cluster's address ranges in the route's IP family. `route.to` is the route's destination.
+        # ORCHESTRA_PROTOCOL is the routing protocol number that marks the routes that agents have added.
         family = layout.family(route.to.version)
         device = links.get(route.link, "")
         if family is None or route.protocol == ORCHESTRA_PROTOCOL or route.to.prefixlen < _PREFIX_LENGTH_MIN:

@@ -1,8 +1,8 @@
 """Adds, reads and removes a cluster's entries in a kubeconfig file, and preserves everything else in it.
 
 Orchestra marks the entries that it writes with an extension, and changes no others unless the user passes
---overwrite. `orchestra config kubeconfig` and `renewal.py` call this module. A "master" is a control plane
-server.
+--overwrite. `orchestra config kubeconfig` calls this module, and so does `renewal.py`, which updates the
+entries when a cluster is created or removed. A "master" is a control plane server.
 """
 
 import contextlib
@@ -155,6 +155,8 @@ def without_entries(content: Any, name: str) -> dict[str, Any]:
 def _read(file: str) -> dict[str, Any]:
     try:
         with open(os.path.expanduser(file), "rb") as opened:
+            # `read_value` parses YAML or JSON, and rejects more than BYTES_MAX. The extra byte reveals a file
+            # that is too long.
             return _validated_kubeconfig(read_value(opened.read(BYTES_MAX + 1)))
     except Unreadable as problem:
         # The file is not valid YAML or JSON.
@@ -202,6 +204,7 @@ def _rewrite(file: str, change: Callable[[Any], dict[str, Any]]) -> tuple[Any, l
     up first.
     """
     unresolved_path = Path(os.path.expanduser(file))
+    # Symbolic links are resolved, because replacing the file would otherwise replace the link.
     path = file_to_replace(unresolved_path)
     remarks = []
     try:
@@ -222,6 +225,7 @@ def _rewrite(file: str, change: Callable[[Any], dict[str, Any]]) -> tuple[Any, l
                 copy = path.with_name(f"{path.name}.{time.strftime('%Y%m%d-%H%M%S')}.bak")
                 write_file(copy, data, is_secret=True)
                 remarks.append(f"The file's comments are only in its copy {copy}.")
+            # `is_secret` makes the file readable only by its owner.
             write_file(path, text, is_secret=True)
     except Unreadable as problem:
         raise OrchestraError(f"{file}:{problem.line}: {problem.message}: the file is unchanged") from None

@@ -2,6 +2,9 @@
 
 A "fleet" is a set of hosts that Orchestra manages over SSH. Every fleet command creates a FleetOperation, and
 runs its steps through it, so that one failing host does not abort the work on the others.
+
+An `InventoryHost` is a machine as the fleet's list of hosts describes it, and a `RemoteHost` runs commands on
+it. Its `name` is its node's name, and its `display_name` is its SSH target.
 """
 
 import asyncio
@@ -56,7 +59,7 @@ class FleetOperation:
         return list(dict.fromkeys(known[name] for name in wanted)) or list(self.remotes)
 
     async def inspect(self) -> None:
-        """Connects to all hosts, and reads their facts and what is installed on them."""
+        """Connects to all hosts, and reads the properties of each machine and what is installed on it."""
         await self.run_on_each(self.remotes, RemoteHost.inspect)
 
     async def run_on_each(
@@ -82,10 +85,14 @@ class FleetOperation:
         return not remote.failure
 
     async def in_restart_order(self, remotes: Iterable[RemoteHost]) -> list[RemoteHost]:
-        """Returns those of the hosts that have not failed: agents first, then masters, and the leader last.
+        """Returns those of the hosts that have not failed, in the order in which to restart them.
+
+        Hosts that run only an agent (the node daemon) come first, and then the masters (control plane
+        servers). The masters' elected leader comes last, so that leadership moves only once.
 
         Raises: OrchestraError.
         """
         working = [each for each in remotes if not each.failure]
+        # The members are the cluster's masters, by name.
         members = await self.cluster.get_members() if working else {}
         return sorted(working, key=lambda each: restart_rank(each.name, members))

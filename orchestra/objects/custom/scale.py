@@ -93,7 +93,6 @@ def _value_at(value: Any, steps: Steps, type_: type) -> Any:
         expected = type_ if depth == len(steps) else dict
         if type(value) is not expected:
             word = {int: "int64", str: "string", dict: "an object"}[expected]
-            # `shown` formats a JSON value briefly, for an error message.
             raise _WrongType(
                 f"{_format_path(steps[:depth])} accessor error: got {describe_value(value)}, expected {word}"
             )

@@ -1,10 +1,12 @@
 """Sends each agent the NetworkPolicies that its pods need, and holds a pod back until they have been sent.
 
-`dispatcher.ObjectFeed` owns this feed, and reports the changes of pods to it. The *model*
-(`NodePolicyTracker`, from `objects/traffic`) works out which compiled policies and groups of addresses each
-node needs. It exists only while the cluster has policies. Changes of objects are collected, and applied to
-the model in *passes*. The
-model produces *orders*: updates for agents, each with one encoded policy or group (its `piece`).
+An agent is the daemon of a node. While it is connected it has a *session*, whose *outbox* queues what is yet
+to be sent to it. `dispatcher.ObjectFeed` owns this feed, and reports the changes of pods to it.
+
+The *model* (`NodePolicyTracker`, from `objects/traffic`) works out which compiled policies and groups of
+addresses each node needs. It exists only while the cluster has policies. Changes of objects are collected,
+and applied to the model in *passes*. The model produces *updates* for agents, each with one encoded policy or
+group (its `piece`). The protobuf message that carries an update is called an `Order`.
 
 Informers of different kinds are not synchronized, so a pod may be seen before a policy that was stored
 earlier. The pod is then *held* until the informer of policies has reached the pod's revision. In a cluster
@@ -108,7 +110,7 @@ class PolicyFeed:
                 self._send([node], update)
 
     def owner_of_address(self, address: str) -> "TrafficEndpoint | None":
-        """Returns the pod, proxy or DNS server at an IP address, as one `End` of a connection.
+        """Returns the pod, or the node's ingress proxy or DNS server, that has an IP address.
 
         It is always None without policies.
         """
@@ -152,6 +154,7 @@ class PolicyFeed:
     ) -> None:
         if self._model is None:
             self._reset_model()
+        # `latest` is the new object, or the old one if it was deleted.
         self._changed_policies[key_of(latest(old, new))] = None
         self._wake()
 
@@ -213,6 +216,7 @@ class PolicyFeed:
             for done in self._waiting[:waiting]:
                 done.set()
             del self._waiting[:waiting]
+            # `has_unused` is whether a node still has a policy that it no longer needs.
             if self._model is not None and self._model.has_unused and self._sweep is None:
                 self._sweep = asyncio.get_running_loop().call_later(SWEEP_SECONDS, self._sweep_now)
         self._task = None
@@ -257,6 +261,7 @@ class PolicyFeed:
         from orchestra.objects.traffic.api_access import api_servers, with_api_rules
         from orchestra.objects.traffic.compiling import CompiledPolicy, compile_policy
 
+        # The masters (the API servers), as the Endpoints of the Service default/kubernetes list them.
         masters = api_servers(self._endpoints.get(*KUBERNETES_SERVICE_KEY))
 
         def compile_one(policy: networking.NetworkPolicy) -> CompiledPolicy:
@@ -293,9 +298,10 @@ class PolicyFeed:
         for _ in chain(steps, [None]):
             await yield_if_due()
 
-    def _send(self, nodes: Collection[str], order: "PolicyUpdate") -> None:
+    def _send(self, nodes: Collection[str], update: "PolicyUpdate") -> None:
+        """Queues an update ahead of the outboxes' ordinary updates, so that it arrives before any pod."""
         if sessions := [session for node in nodes if (session := self._sessions.get(node)) is not None]:
-            sent = agent.Order(object=agent.OrderedObject(policy=order.piece), removed=order.removed)
+            sent = agent.Order(object=agent.OrderedObject(policy=update.piece), removed=update.removed)
             entry = agent.Orders(orders=[sent]).SerializeToString()
             for session in sessions:
-                session.outbox.push_ahead(order.key, entry)
+                session.outbox.push_ahead(update.key, entry)

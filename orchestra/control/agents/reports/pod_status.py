@@ -1,6 +1,7 @@
 """Merges the pod status that an agent reports into the stored status. No I/O.
 
-Agents do not write to the API themselves. The leader does it for them in `pods.py`, which calls this module.
+Agents (the node daemons, like the kubelet) do not write to the API themselves. The leader (the master that
+runs the controllers) does it for them in `pods.py`, which calls this module.
 """
 
 from typing import Final
@@ -38,7 +39,7 @@ def merged_status(
     if new.resourceClaimStatuses or old.resourceClaimStatuses:
         del new.resourceClaimStatuses[:]
         new.resourceClaimStatuses.extend(old.resourceClaimStatuses)
-    copy_field("extendedResourceClaimStatus", new, old)
+    copy_field("extendedResourceClaimStatus", target=new, source=old)
     _keep_times(old, new)
     _merge_conditions(new, old.conditions[:], pod.metadata.creationTimestamp.seconds, now)
     return None if new == old else new
@@ -101,7 +102,8 @@ def _merge_conditions(
     previous transition, or before the pod's creation, comes from a wrong clock, and is replaced by `now`.
     """
     listed = new.conditions[:]
-    # A report also repeats the conditions that other components own, in a state that may be outdated.
+    # AGENT_CONDITIONS are the types that the agent owns. A report also repeats the conditions that other
+    # components own, such as those of readiness gates, in a state that may be outdated.
     own = {type_: each for each in listed if (type_ := each.type) in AGENT_CONDITIONS}
     stored = {each.type: each for each in old}
     merged = {

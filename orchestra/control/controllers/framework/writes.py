@@ -2,7 +2,7 @@
 
 Controllers read from the informers' caches, which lag behind the store. `OwnWrites` lets the next reconcile
 of a key wait until the caches show the writes of the previous one. The functions after it cover common
-writes, such as removing a finalizer.
+writes, such as removing a finalizer. A "revision" is a resourceVersion as a number.
 """
 
 import asyncio
@@ -172,11 +172,13 @@ async def mark_job_pod_disrupted(objects: ObjectStore, pod: core.Pod, reason: st
     """
 
     def change(live: core.Pod) -> bool:
+        # The pod has succeeded or failed, or is deleted and kept only by its finalizers.
         if has_ended(live):
             return False
         mark_disrupted(live, reason, message, objects.clock.wall_ns())
         return True
 
+    # This finalizer keeps a pod until its Job has counted it.
     if has_tracking_finalizer(pod):
         metadata = pod.metadata
         await unless_gone(
@@ -203,6 +205,7 @@ async def run_in_batches(
     done: list[T] = []
     for start in range(0, len(pending), limit):
         if start:
+            # Lets other tasks run if this iteration of the event loop has used up its time.
             await yield_if_due()
         results = await asyncio.gather(
             *(write() for write in pending[start : start + limit]), return_exceptions=True

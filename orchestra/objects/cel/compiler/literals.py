@@ -2,7 +2,10 @@
 
 They are invalid regular expressions ("patterns"), list or map literals with mixed types, format strings that
 do not match their arguments, and failing conversions such as `duration('x')`. `Environment.compile` calls
-this after the type check. `tree.py` describes the nodes.
+this after the type check. An `Issue` is an error's offset in the expression, and its message.
+
+`tree.py` describes the nodes. The `args` of a method call begin with its receiver, and those of a map literal
+alternate between keys and values. A call's `overloads` are the implementations that match its arguments.
 """
 
 from collections.abc import Iterator
@@ -35,7 +38,9 @@ def literal_issues(tree: ExprNode) -> Iterator[Issue]:
             yield from _format_issues(node)
         elif node.kind == "call" and node.name in _CONVERSIONS and node.args[0].kind == "const":
             try:
-                # Run the conversion now, only to see whether it fails.
+                # Run the conversion now, only to see whether it fails. An `EvalRun` is the state of one
+                # evaluation. This one has no variables (`slots`) and no compiled patterns. `cost` and `work`
+                # are its limits, in Kubernetes' measure of cost and in Orchestra's own.
                 run = EvalRun(slots=[], cost=CALL_COST_MAX, work=CALL_COST_MAX, patterns={})
                 node.overloads[0].function(run, node.args[0].value)
             except EvalError as error:
@@ -84,6 +89,8 @@ def _format_issues(call: ExprNode) -> Iterator[Issue]:
     used = 0
     try:
         for piece in formatting.parse_template(template.value, len(arguments.args)):
+            # A clause is a placeholder such as %d. `check_kind` raises EvalError if it does not accept values
+            # of the argument's type.
             if isinstance(piece, formatting.Clause):
                 argument = arguments.args[used]
                 offset = argument.offset

@@ -1,5 +1,8 @@
 """The shared types of the Gateway API planner, and the dependency tracking between its plans.
 
+Gateways are served by the HTTP proxy that Orchestra runs on the nodes. The planner turns the objects of the
+Gateway API, whose API group is GROUP, into the route table, which has the routing rules for that proxy.
+
 A plan is the result for one object: its routes and conditions. A plan reads other objects only through
 `PlanInputs`, which records each lookup as a fact. A fact is a tuple that names either an object, such as
 ("Service", NAMESPACE, NAME), or a statement that another plan provides, such as "this ReferenceGrant permits
@@ -54,7 +57,7 @@ class ParsedResource(NamedTuple):
 
     @classmethod
     def parse(cls, ref: ResourceRef, obj: "custom.CustomObject") -> "ParsedResource":
-        """Parses a custom object."""
+        """Parses a custom object. Its "content" is its JSON without apiVersion, kind and metadata."""
         return cls(ref, obj.metadata, content_of(obj).get("spec") or {})
 
     @property
