@@ -1,7 +1,8 @@
 """Resolves the target of a proxy request, `[SCHEME:]NAME[:PORT]`, to a pod and a port number.
 
-`proxy.py` and the command line's `port-forward` call it. With Orchestra's scale to zero, an idle workload has
-no pods (it "sleeps") until its Service is used.
+A proxy request is an HTTP request to a pod or a Service through the API server, as with Kubernetes' `proxy`
+subresource. `proxy.py` and the command line's `port-forward` call this module. With Orchestra's scale to
+zero, an idle workload has no pods (it "sleeps") until its Service is used.
 """
 
 import random
@@ -26,11 +27,13 @@ __all__ = ["Target", "keep_awake", "parse_target", "pod_port", "service_endpoint
 
 async def pod_port(client: Client, namespace: str, target: Target) -> int:
     """Returns the number of the pod's port that the target names. Raises: ApiError."""
+    # `target.number` is 0 if the port is given by name, or not at all.
     return target.number or port_of_pod(await client.get(POD, namespace, target.name), target)
 
 
 async def service_slices(client: Client, namespace: str, name: str) -> list[discovery.EndpointSlice]:
     """Returns the EndpointSlices of a Service. Raises: ApiError."""
+    # SERVICE_NAME is the label kubernetes.io/service-name.
     found = await client.list(ENDPOINT_SLICE, namespace, labels=f"{SERVICE_NAME}={name}")
     return found.items
 
@@ -51,6 +54,8 @@ async def service_endpoint(client: Client, namespace: str, target: Target) -> tu
     random.shuffle(endpoints)
     for name, number in endpoints:
         try:
+            # A slice may list a host port to which the node has mapped the container's port. `declared_port`
+            # translates it back to the containerPort, which a stream to the pod must name.
             return name, declared_port(await client.get(POD, namespace, name), number)
         except NotFound:
             continue

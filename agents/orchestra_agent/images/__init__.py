@@ -1,6 +1,7 @@
 """The container images of a node: pulling, unpacking, sharing with other nodes, and removal.
 
 Start with `contract.py`, the interface that pods use. `store.py` implements it, and `in_cluster.py` adds the
-parts that need the masters. Downloading and unpacking happen in a short-lived child process, the package
-`puller`. `layout.py` describes the files on disk.
+features that need the masters (the control plane servers), such as pulling from their built-in registry.
+Downloading and unpacking happen in a short-lived child process, the package `puller`. `layout.py` describes
+the files on disk.
 """

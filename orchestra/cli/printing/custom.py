@@ -1,7 +1,12 @@
 """Prints custom objects for `get` and `describe`, as kubectl does.
 
-A built-in kind has its columns and its description in its Strategy. CustomPrinter provides the same methods
-for a custom resource, from the printer columns of its CustomResourceDefinition.
+A built-in kind has its columns and its description in its Strategy, the class with the kind's rules for
+writes and for printing. CustomPrinter provides the same methods for a custom resource, from the printer
+columns of its CustomResourceDefinition.
+
+A `CustomKind` is one version of a custom kind, and its `served` is the API server's description of that
+version. A `ParsedObject` is a custom object whose `content` is a dict of its fields other than apiVersion,
+kind and metadata. In a `CustomObject`, the form in which the server stores it, `content` is encoded JSON.
 """
 
 import re
@@ -50,10 +55,12 @@ class CustomPrinter(Strategy[ParsedObject]):
         return [format_cell_value(cells[index]) for index in self._shown]
 
     def describe(self, out: "Description", obj: ParsedObject, related: Sequence[ApiObject]) -> None:
+        """Writes the output of `describe`. It needs no `related` objects."""
         out.field("Name", obj.metadata.name)
         out.field("Namespace", obj.metadata.namespace)
         out.labels("Labels", obj.metadata.labels)
         out.annotations(obj.metadata.annotations)
+        # The whole object as a dict, as it would appear in a manifest.
         data = manifest_of(obj)
         for shown_above in ("name", "namespace", "labels", "annotations", "managedFields"):
             data["metadata"].pop(shown_above, None)

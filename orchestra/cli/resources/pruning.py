@@ -1,6 +1,8 @@
 """Implements `apply --prune`, which deletes objects that were applied earlier and are in no manifest now.
 
 As in kubectl, an applied object is recognized by its last-applied-configuration annotation.
+A `Session` is one run of a command, with the values of its flags (`options`) and its API client. A
+`ChangePrinter` prints a line for each changed object, and knows the value of --dry-run.
 """
 
 from collections.abc import Sequence
@@ -51,6 +53,7 @@ async def kinds_to_prune(session: Session) -> list[Kind]:
             )
         group, version, name = word.split("/")
         named = name if group in ("", "core") else f"{name}.{version}.{group}"
+        # The name is looked up among the built-in kinds first, and then among the cluster's custom kinds.
         kinds.append(await with_custom_kinds(session, partial(parse_kind, named)))
     default_kinds = [BY_PLURAL[plural] for plural in _DEFAULT_RESOURCES.split()]
     # With -n, cluster-scoped kinds are left alone. kubectl 1.34 still prunes them, but warns that it will

@@ -2,6 +2,9 @@
 
 The descriptions in the kind's strategy (its module in `orchestra.objects.strategies`) come first, and then
 those in `orchestra.objects.docs`, which several kinds share.
+
+A `Resource` is a kind in one API version. Its `stored` is the `Kind` as which the objects are stored, which
+all versions share.
 """
 
 from collections.abc import Iterator, Mapping
@@ -79,6 +82,7 @@ def field_doc(kind: Kind | Resource | None, message: str, field: str) -> str:
         return field_doc(kind, _SAME_FIELDS_AS[message], field)
     if field == "type" and message.endswith("Condition"):
         return "The name of the condition."
+    # A PersistentVolumeClaim is a whole object even inside another kind, as in a StatefulSet's templates.
     is_object = message in ("", PERSISTENT_VOLUME_CLAIM.kind) or (kind is not None and message == kind.kind)
     return (_TOP_LEVEL_FIELDS if is_object else _COMMON_FIELDS).get(field, "")
 
@@ -103,6 +107,7 @@ def _docs_of(kind: Kind | Resource | None) -> Iterator[Mapping[str, Mapping[str,
     if kind is not None:
         yield strategy_of(kind).docs
     yield from SHARED
+    # The messages that occur only in requests and responses, and the reviews such as TokenReview.
     yield REQUEST_DOCS
     yield REVIEW_DOCS
     if kind is STATEFUL_SET:

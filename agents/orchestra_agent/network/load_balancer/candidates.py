@@ -1,7 +1,8 @@
 """Decides which addresses of a LoadBalancer Service are announced, and which nodes can serve its clients.
 
 The agents elect one node for each address, which answers ARP and NDP for it. `announcer.py` uses this module
-to decide whether its node is a candidate, and `service_health.py` to answer external load balancers.
+to decide whether its node is a candidate. `service_health.py` uses it to answer the health checks of external
+load balancers, at a Service's healthCheckNodePort.
 """
 
 from collections.abc import Collection
@@ -16,8 +17,9 @@ from orchestra_agent.network.services.endpoints import has_ready_endpoints, is_a
 def announced_addresses(service: core.Service, pool: str | None) -> list[bytes]:
     """Returns the packed addresses that the agents announce for a Service.
 
-    `pool` is the masters' --load-balancer-pool. Addresses outside it are left to another controller, as are
-    all addresses of a Service with a loadBalancerClass.
+    `pool` has the cluster's addresses for load balancers, from the flag --load-balancer-pool of the control
+    plane. Addresses outside it are left to another controller, as are all addresses of a Service with a
+    loadBalancerClass.
     """
     if service.spec.type != "LoadBalancer" or service.spec.loadBalancerClass:
         return []
@@ -51,8 +53,8 @@ def count_local_endpoints(slices: Collection[discovery.EndpointSlice], node: str
 def weight(slices: Collection[discovery.EndpointSlice], node: str) -> int:
     """Returns a node's relative share of a Service's clients: the number of its ready endpoints.
 
-    While the Service is scaled to zero, every node has the weight 1, since any node can hold a connection
-    until a pod has started.
+    A Service "is asleep" if its workload is scaled to zero while unused, and it has no ready endpoint. Every
+    node then has the weight 1, since any node can hold a connection until a pod has started.
     """
     count = count_local_endpoints(slices, node)
     if not count and is_asleep(slices):
@@ -64,7 +66,8 @@ def is_candidate(service: core.Service, slices: Collection[discovery.EndpointSli
     """Returns whether a node can serve a Service's external clients, and so may announce its addresses."""
     if service.spec.externalTrafficPolicy != "Local" or weight(slices, node) > 0:
         return True
-    # While no node has a ready pod, the candidates are the nodes whose terminating pods are still serving.
+    # While no node has a ready pod, the candidates are the nodes with a "last resort" endpoint: one that is
+    # terminating, but still serving.
     return not has_ready_endpoints(slices) and any(
         endpoint.nodeName == node and is_last_resort(endpoint)
         for each in slices

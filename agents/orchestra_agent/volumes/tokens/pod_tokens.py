@@ -1,12 +1,14 @@
 """Fetches the ServiceAccount tokens of one pod from a master, writes their files, and renews them.
 
-A pod's worker creates one `PodTokens`. It handles the automounted token, and the tokens of projected volumes.
-A pod never waits long for the automounted token: if no master answers, it starts with an empty file, which is
-filled later. A token is renewed after half of its lifetime, so a wrong wall clock on the node does not
-matter.
+The agent creates one `PodTokens` for each pod. It handles the automounted token, and the tokens of projected
+volumes. A pod never waits long for the automounted token: if no master answers, it starts with an empty file,
+which is filled later. A token is renewed after half of its lifetime, so a wrong wall clock on the node does
+not matter. TOKEN_SECONDS is the default lifetime, and TOKEN_SECONDS_MIN the shortest.
 
 The *spawner* is the node's container runtime, a separate process with its own mount namespace. A *master* is
-a control plane server, and the `NodeIdentity` has the node's credentials and its connection to a master.
+a control plane server. The `NodeIdentity` has the node's credentials, and in `calls` a gRPC stub to a master.
+`NodeTokens` is shared by all pods. It has that `identity`, which is None on a node without masters, and in
+`pods` the `PodTokens` whose tokens are being renewed.
 """
 
 import asyncio
@@ -88,7 +90,8 @@ class PodTokens:
         self._failure_reason = "static pods, and the pods of an open cluster, get none"
         # The `identity.state` (certificate authorities and masters) with which the tokens were fetched.
         self._fetched_with_state: object = None
-        # The time of the next renewal or retry, by `boot_time_ns`; 0 before the first attempt.
+        # The time of the next renewal or retry; 0 before the first attempt. Its clock is `boot_time_ns`, the
+        # time since the machine booted, including time in suspend.
         self._due_ns = 0
         self._backoff = Backoff(*_RETRY_MS)
         self._refresh_lock = asyncio.Lock()
@@ -122,7 +125,10 @@ class PodTokens:
             await asyncio.sleep(min(left_s, TOKEN_SECONDS_MIN / 2))
 
     def projected(self, projection: core.ServiceAccountTokenProjection) -> bytes:
-        """The token of a projected volume. Raises: VolumeFailure, NotKnownYet."""
+        """Returns the token of a projected volume.
+
+        Raises: NotKnownYet until the first attempt has ended, and then VolumeFailure if there is no token.
+        """
         token = self._projected.get((projection.audience, projection.expirationSeconds))
         if token is None and not self.first_attempt_done.is_set():
             raise NotKnownYet("the token is on its way")
@@ -222,9 +228,11 @@ class PodTokens:
         # The kubelet's layout has symlinks. A pod that release 0.4.0 has started keeps its plain files.
         if self._follows_kubelet_defaults and (token_path.is_symlink() or not token_path.exists()):
             files = {name: VolumeFile(text, _FILE_MODE) for name, text in texts.items()}
-            # Only the host's root can give the token to any uid. A rootless agent may not have it mapped.
+            # As under the kubelet, `token_file` restricts the token to the pod's runAsUser or fsGroup. Only
+            # the host's root can give a file to any uid. A rootless agent may not have that uid mapped.
             if user_ids.host_uid() == 0:
                 files[service_account_files.TOKEN] = token_file(token, self._pod.spec)
+            # This creates the folder with the mode and the group of an emptyDir volume.
             provide_empty_dir(core.EmptyDirVolumeSource(), folder, fs_group(self._pod), is_sticky=True)
             write_files(folder, files, fs_group(self._pod))
         else:

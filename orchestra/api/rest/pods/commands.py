@@ -2,7 +2,12 @@
 
 They implement Kubernetes' remote command protocol. It has one channel for each standard stream, one for the
 size of the terminal, and one on which the server reports the outcome. The bytes are relayed through
-`PodStreams` to the agent on the pod's node. `assembly.py` registers the handlers.
+`PodStreams` to the agent (the node daemon, like the kubelet) on the pod's node. `assembly.py` registers the
+handlers.
+
+A channel's `inbox` buffers the bytes that the client has sent on it, and `inbox.discard` drops these and all
+later ones. `serve(connection, work, grace_seconds)` reads from a connection while `work` runs, and then
+closes it. If the client closes first, it cancels `work` after `grace_seconds`.
 """
 
 import asyncio
@@ -45,6 +50,7 @@ _RESIZE: Final = "resize"
 # On a WebSocket, a channel's number is its index here.
 _CHANNEL_TYPES: Final = (_STDIN, _STDOUT, _STDERR, _ERROR, _RESIZE)
 _V1: Final = "channel.k8s.io"
+# PROTOCOLS_V4 has both the binary and the base64 variant of version 4.
 _WEBSOCKET_PROTOCOLS: Final = (PROTOCOL_V5, *PROTOCOLS_V4, _V1, "base64.channel.k8s.io")
 _SPDY_PROTOCOLS_WITH_RESIZE: Final = ("v4.channel.k8s.io", "v3.channel.k8s.io")
 _SPDY_PROTOCOLS: Final = (*_SPDY_PROTOCOLS_WITH_RESIZE, "v2.channel.k8s.io", _V1)

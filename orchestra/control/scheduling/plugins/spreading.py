@@ -7,6 +7,14 @@ A "shape" has the fields of a pod that affect scheduling, and sets of nodes are 
 `scope` is its selector and namespace, and `key` is its topology key. A "counter" has the number of matching
 pods in each topology domain, and its `occupied` is the set of nodes whose domain has any. See `contract.py`
 for the plugin interfaces.
+
+The `ClusterView` is the scheduler's model of all nodes and their pods. `Candidates` are a pod's shape with
+the nodes that have passed the filters. A `NodesByValue` maps each number, such as a score, to the set of
+nodes that have it. `map_values` applies a function to those numbers, and `add_to_values` increases them for
+the given sets of nodes.
+
+ZONE is the standard zone label. EACH_NODE is a pseudo topology key that makes each node a domain of its own.
+EACH_ZONE is like ZONE, except that the nodes without a zone form one more domain.
 """
 
 from collections.abc import Iterator, Sequence
@@ -58,6 +66,8 @@ def spread_counters(
     for spread in spreads:
         within = labelled
         if spread.honors_affinity and (shape.node_selector or shape.affinity_bytes):
+            # `affinity_bytes` is the serialized node affinity. `partition` groups all nodes by the result of
+            # a function, and caches the groups under `key`.
             key = "selected", shape.node_selector, shape.affinity_bytes
             # In both partitions, the nodes under None are those without a rejection reason.
             selected = nodes.partition(key, lambda node: NodeAffinity().rejection_reason(shape, node))
@@ -85,6 +95,8 @@ class PodTopologySpread:
         if not shape.rules.spreads:
             return
         for spread, eligible, counter in spread_counters(view, shape, is_required=True):
+            # `domains` groups the nodes by the label's value, under None if they lack it. An exclusion
+            # `is_resolvable` if evicting pods may help.
             unlabelled = view.node_index.domains(spread.key).get(None, 0)
             yield Exclusion(unlabelled, UNLABELLED, is_resolvable=False, rule=spread, counter=counter)
             has_too_few_domains = spread.min_domains > 1 and counter.domain_count < spread.min_domains
@@ -119,6 +131,7 @@ class PodTopologySpread:
             sums = add_to_values(
                 sums, [(count * weight, nodes) for count, nodes in counter.nodes_by_count.items()]
             )
+        # The lowest and the highest sum among the candidates that have room for the pod.
         low, high = candidates.value_range(sums)
         return map_values(sums, lambda total: MAX_SCORE * (high + low - total) // high if high else MAX_SCORE)
 

@@ -1,9 +1,10 @@
 """Packs Orchestra with everything that it needs, and installs it on hosts, for `orchestra fleet`.
 
-A "release" is one build of Orchestra's own code. A "bundle" is a release with the libraries for one platform,
-and with a Python if the host has no suitable one. Each of these is a "part": a .tar.gz file that is named by
-a hash, and is sent to a host only once. The user's computer builds the parts, so a host needs no network
-access, pip or venv.
+`orchestra fleet` manages a cluster's machines over SSH. A "release" is one build of Orchestra's own code. A
+"bundle" is a release with the libraries for one platform, and with a Python if the host has no suitable one.
+The release, the libraries and the Python are each a "part": a .tar.gz file that is named by a hash, and is
+sent to a host only once. The user's computer builds the parts, so a host needs no network access, pip or
+venv.
 
 Start at `builder.py`, which builds bundles, and at `releases.py`, which installs them.
 """

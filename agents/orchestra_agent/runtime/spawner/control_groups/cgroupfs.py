@@ -106,8 +106,8 @@ def _remove_tree(path: str, deadline: float) -> None:
 def mounts(proc: str, *, every: bool = False) -> Iterator[tuple[str, str, str]]:
     """Yields (controller, mount point, the cgroup mounted there). The controller of cgroup v2 is "".
 
-    With `every`, it includes the hierarchies that Orchestra does not use, once for each of their mount
-    options.
+    With `every`, it includes the v1 hierarchies that Orchestra does not use. It then yields every mount
+    option of a v1 hierarchy as a controller, including options such as "rw" that are none.
     """
     try:
         table = mountinfo.read(f"{proc}/mountinfo")
@@ -123,7 +123,10 @@ def mounts(proc: str, *, every: bool = False) -> Iterator[tuple[str, str, str]]:
 
 
 def groups_of(proc: str) -> dict[str, str]:
-    """Returns the path of a process's cgroup by controller ("" for cgroup v2). Empty if it has ended."""
+    """Returns a process's cgroups by controller ("" for cgroup v2), or nothing if it has ended.
+
+    Each is given as the path within its hierarchy, not as a directory.
+    """
     groups: dict[str, str] = {}
     # A cgroup's name may have any character but a line feed, including those at which splitlines() splits.
     for line in os.fsdecode(_read_bytes(f"{proc}/cgroup")).split("\n"):
