@@ -1,8 +1,9 @@
 """The metadata of one image in the node's image store (`store.py`), in memory and on disk.
 
 Each image has a folder below DATA_DIR/images/records, with two JSON files. The process that pulls the image
-writes facts.json once: the image's id, config and layers. The agent writes use.json, and keeps updating it:
-the image's names, the time of its last use, and the pull secrets that give access to it.
+writes facts.json (METADATA_FILE) once: the image's id, which is REPOSITORY@DIGEST, its config and its layers.
+The agent writes use.json, and keeps updating it: the image's names, the time of its last use, and the pull
+secrets that give access to it.
 """
 
 import json
@@ -64,7 +65,7 @@ class LocalImageRecord:
         partial = self.folder / f"{_USAGE_FILE}.partial"
         with partial.open("w") as file:
             json.dump({"names": dict(self.names), "used_ns": self.used_ns, "secrets": self.secrets}, file)
-            # The first version needs no fsync, because it is synced with its folder.
+            # The file's first version needs no fsync, because `store.py` syncs a new image as a whole.
             if (self.folder / _USAGE_FILE).exists():
                 file.flush()
                 os.fsync(file.fileno())

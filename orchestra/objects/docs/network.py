@@ -1,4 +1,4 @@
-"""Field documentation for the nested messages of Services and their endpoints.
+"""Field documentation for the nested protobuf messages of Services and their endpoints.
 
 `orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
 name. The field name "" describes the message itself.

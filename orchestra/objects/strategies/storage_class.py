@@ -1,7 +1,7 @@
 """The API strategy for StorageClass: its rules for writes, and how it is printed.
 
 A StorageClass describes how volumes are provisioned. PersistentVolumeClaims select one by name. The base
-class in `strategy.py` documents each attribute and hook of a strategy.
+class in `strategy.py` documents each attribute and hook of a strategy, and that module looks up `STRATEGY`.
 
 A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
 a warning, because Orchestra 0.4.0 accepted such objects. Syntax checks return an error message, or None if
@@ -59,6 +59,7 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
     def validate_before_defaults(
         self, errors: FieldErrors, obj: storage.StorageClass, old: storage.StorageClass | None
     ) -> None:
+        # An explicit "" is an error, while an unset field gets the default. The path "" is the object itself.
         errors.not_empty_if_set("", obj, "volumeBindingMode")
 
     def validate(self, errors: FieldErrors, obj: storage.StorageClass) -> None:
@@ -72,6 +73,7 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
         if obj.provisioner == PROVISIONER and (not folder.startswith("/") or ".." in folder.split("/")):
             errors.invalid(f"parameters[{FOLDER_PARAMETER}]", folder, "must be an absolute path without '..'")
         # This annotation selects how the size of a claim is checked against the free space on a node's disk.
+        # `space_rule` returns its value or the default, and SPACE_RULES has the valid values.
         errors.one_of(
             f"metadata.annotations[{SPACE_ANNOTATION}]", space_rule(obj), SPACE_RULES, optional=False
         )
@@ -108,6 +110,7 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
         ]
 
     def describe(self, out: Description, obj: storage.StorageClass, related: Sequence[ApiObject]) -> None:
+        """Writes the output of `orchestra describe`."""
         out.name_and_namespace(obj.metadata)
         out.field("IsDefaultClass", "Yes" if is_default(obj) else "No")
         out.annotations(obj.metadata.annotations)

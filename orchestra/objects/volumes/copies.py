@@ -23,7 +23,9 @@ from orchestra.pb import storage
 
 T = TypeVar("T")
 
+# The key of the annotation with the record.
 COPIES: Final = "orchestra.dev/copies"
+# The name of the built-in StorageClass with replicated volumes. It has REPLICATED_PARAMETERS.
 REPLICATED_CLASS: Final = "replicated"
 # Parameters of a StorageClass: the interval between copies to the replica, and how long the volume's node
 # must be lost before a failover. A class with COPY_SECONDS has replicated volumes.
@@ -100,17 +102,17 @@ class Task:
     problem: str = ""
     # A description of the copied data, for the final message.
     summary: str = ""
-    # A move also moves the other claims of the volume's pods, in step. While it waits for those, this is the
-    # stage whose copying it has finished.
+    # A move also moves the other volumes of this volume's pods, and all go through the stages together. While
+    # this volume waits for the others, this is the stage whose copying it has finished. Otherwise it is "".
     ready: str = ""
 
 
 @dataclass(slots=True)
 class Cleanup:
-    """A clean-up that a node still has to do: remove folders, or keep its outdated data as the copy `keep`.
+    """A clean-up that a node still has to do: remove folders, or turn its outdated data into a copy.
 
-    If both `remove` and `keep` are set, `keep` describes data that an interrupted INSTALLING stage may have
-    set aside. It is recorded as a snapshot if it exists.
+    `keep` describes that copy. If `remove` is set too, `keep` describes data that an interrupted INSTALLING
+    stage may have set aside. It is recorded as a snapshot if it exists.
     """
 
     node: str
@@ -206,6 +208,7 @@ def write_copies(volume: storage.PersistentVolume, copies: Copies) -> None:
         # Version 0.4.0 has no field `ready`, and rejects a record with an unknown field.
         del fields["task"]["ready"]
     annotations[COPIES] = json.dumps(fields)
+    # `node_of` returns the node with the volume's home folder.
     values = {volumes.COPY_NODES: ",".join(sorted(copies.nodes() - {volumes.node_of(volume)}))}
     if was_held or _hold_reason(copies.task):
         values[volumes.HOLD] = _hold_reason(copies.task)

@@ -27,6 +27,7 @@ class RolloutProgress(NamedTuple):
 
 def keeps_pods(kind: Kind) -> bool:
     """Whether objects of this kind keep a number of pods running. Jobs do not, because their pods finish."""
+    # A scalable kind has the subresource `scale`.
     return (kind.scalable and kind.is_built_in) or kind is DAEMON_SET
 
 

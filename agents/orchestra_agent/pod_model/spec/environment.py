@@ -10,6 +10,9 @@ file system, so that the node has to choose its ports and paths:
 - HOST_<NAME> and PORT_<NAME>: the same for each named port;
 - VOLUME_<NAME>: the path of each mounted volume.
 
+A `Config` is a ConfigMap or a Secret, and a `ConfigLookup` finds one by its kind and name. `Quantity.nanos`
+is an amount in billionths. `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
+
 Source: Kubernetes, "Define Dependent Environment Variables", and third_party/forked/golang/expansion.
 """
 
@@ -92,7 +95,7 @@ _NO_SOURCES = VariableSources()
 class HostPort:
     """A declared containerPort, and the port on which the container really listens for it.
 
-    Checkpoints store the fields in this order.
+    The pod's state that the agent saves on disk has the fields in this order.
     """
 
     name: str
@@ -188,7 +191,7 @@ def environment_of(
 
     `ports` is None if the container should get no HOST and PORT variables. `volumes` has the path at which
     the container sees each volume, by the volume's name.
-    Raises: EnvironmentFailure, NotKnownYet.
+    Raises: EnvironmentFailure; NotKnownYet if a ConfigMap or Secret may exist, but has not reached the node.
     """
     variables = dict(node.base)
     if pod.spec.enableServiceLinks or not pod.spec.HasField("enableServiceLinks"):
@@ -280,6 +283,7 @@ def _value_from(
 
 def _file_value(reference: core.FileKeySelector, sources: VariableSources) -> str | None:
     text = sources.files(reference.volumeName, reference.path)
+    # The file has lines of the form KEY='value'.
     value = None if text is None else env_file_value(text, reference.key)
     where = f'file {reference.path} of volume "{reference.volumeName}"'
     if value is not None:

@@ -1,11 +1,12 @@
 """The pause program: PID 1 of a container's PID namespace, as in Kubernetes' pause container.
 
 It only waits. It ignores SIGCHLD, so the kernel reaps orphans in the namespace; and when it is killed, the
-kernel kills everything else there. It dies with its parent, the spawner. This module generates it as a static
-ELF file of a few hundred bytes, because a shell or an interpreter would take megabytes for each container.
+kernel kills everything else there. It dies with its parent, the spawner (the process that starts the node's
+containers). This module generates it as a static ELF file of a few hundred bytes, because a shell or an
+interpreter would take megabytes for each container.
 
-A container with CAP_SYS_PTRACE can control it. So it first gives up the host's files, by making an empty
-directory its root, and drops every capability.
+A container with CAP_SYS_PTRACE can control it. So it first gives up the host's files, by making the empty
+directory /proc/self/fdinfo its root, and drops every capability.
 """
 
 import os
@@ -102,8 +103,8 @@ def start(path: str, fallback: Callable[[], None]) -> int:
                 path, [NAME], {}, file_actions=close, setsigmask=(), setsigdef=reset, setsid=True
             )
         except NotImplementedError:
-            # conda's Python lacks setsid here. A process group of its own also keeps signals from the
-            # spawner.
+            # conda's Python lacks setsid here. A process group of its own is enough to keep the pause process
+            # and the spawner from getting the signals that are sent to each other's group.
             return os.posix_spawn(
                 path, [NAME], {}, file_actions=close, setsigmask=(), setsigdef=reset, setpgroup=0
             )
