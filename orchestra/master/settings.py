@@ -1,6 +1,8 @@
 """The settings of a master, and the addresses derived from them.
 
 `cli/daemons/master_flags.py` creates them from the flags of `orchestra master`. Addresses are HOST:PORT.
+The "leader" is the master that runs the controllers. The "embedded store" is the one that the masters
+replicate among themselves with Raft, unless they use an external etcd.
 """
 
 from collections.abc import Mapping
@@ -28,7 +30,7 @@ PROGRESS_SECONDS = 600.0
 # The default of `split_nodes`. With fewer nodes, a master leaves most of one core idle, so more processes
 # would not help.
 SPLIT_NODES = 250
-# The default interval at which the dashboard's history samples resource usage.
+# The default interval at which resource usage is sampled for the dashboard's history.
 HISTORY_SECONDS = 30.0
 # These can be listened on, but not connected to from other machines.
 _WILDCARDS = ("0.0.0.0", "[::]", "::", "*")
@@ -70,7 +72,7 @@ class MasterSettings:
     data_dir: Path
     # The address on which the API listens.
     listen: str
-    # How long a node keeps its pods after its agent's connection has closed.
+    # How long after its agent's connection has closed a node's pods are evicted.
     node_eviction_grace_ms: int
     # How long an agent without a master goes on running pods that must never run on two nodes at once.
     node_lease_ms: int = LEASE_MS
@@ -120,6 +122,7 @@ class MasterSettings:
     caller_limits: CallerLimits = field(default_factory=CallerLimits)
     audit: AuditSettings = field(default_factory=AuditSettings)
     backups: BackupSettings | None = None
+    # The ACME server, such as Let's Encrypt, from which the masters order certificates.
     acme: AcmeSettings | None = None
     # How many processes the master runs as, or 0 for as many as suit the machine (`--processes=auto`).
     processes: int = 1
@@ -136,7 +139,11 @@ class MasterSettings:
 
     @property
     def further_hosts(self) -> tuple[str, ...]:
-        """Additional hosts on which the API listens, so that pods reach a master that listens on loopback."""
+        """Additional hosts on which the API listens, so that pods reach a master that listens on loopback.
+
+        In a pod, 127.0.0.1 is the pod itself. LOCAL_API_HOST is another loopback address, which is routed to
+        the pod's node.
+        """
         return (LOCAL_API_HOST,) if host_of(self.listen) in ("127.0.0.1", "localhost") else ()
 
     def etcd_address(self, port: int) -> str:

@@ -2,6 +2,9 @@
 
 The scheduler and the binder (the controller that binds claims to volumes) must agree, so both use these
 functions. So does admission, to assign the default StorageClass.
+
+`volumes.names_class` is whether a claim specifies a StorageClass, even the name "". `volumes.PROVISIONER` is
+the name of Orchestra's built-in provisioner.
 """
 
 from collections.abc import Iterable, Mapping
@@ -26,8 +29,8 @@ def claim_key(claim: storage.PersistentVolumeClaim) -> str:
 def claim_keys(pod: core.Pod) -> list[str]:
     """Returns the keys of the claims that a pod uses.
 
-    A mirror pod (one with a mirrored hash) has none: its node writes that pod, and must not gain access to
-    claims in this way.
+    A mirror pod has none: its node writes that pod, and must not gain access to claims in this way.
+    `mirrored_hash` returns the hash of a mirror pod's static pod, and "" for any other pod.
     """
     return [f"{pod.metadata.namespace}/{name}" for name in volumes.claim_names(pod) if not mirrored_hash(pod)]
 
@@ -82,6 +85,7 @@ def mismatch(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVol
         return f"belongs to the claim {reference.namespace}/{reference.name}"
     if reference.uid not in ("", claim.metadata.uid):
         return "has the data of an earlier claim: remove its spec.claimRef.uid to use that"
+    # The annotation ERASE tells the nodes to erase the volume's data.
     if volume.metadata.HasField("deletionTimestamp") or volumes.ERASE in volume.metadata.annotations:
         return "is being deleted"
     # The classes may differ if the volume names the claim, or if the claim names a volume but no class.
@@ -119,6 +123,7 @@ def is_reachable(volume: storage.PersistentVolume, node: LabelledNode) -> bool:
 
 def why_not_provisioned(claim: storage.PersistentVolumeClaim, storage_class: storage.StorageClass) -> str:
     """Returns why no volume can be provisioned for a claim, or "" if Orchestra or another provisioner can."""
+    # A class is external unless it names the built-in provisioner, or states that it has none.
     if volumes.is_external(storage_class):
         return ""
     if storage_class.provisioner != volumes.PROVISIONER:

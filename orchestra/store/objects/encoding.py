@@ -7,8 +7,10 @@ protobuf.js, keep only the last one and lose the name.)
 
 In stored and decoded objects, metadata.managedFields is "packed": compressed into a single entry that ends
 with the byte MARK (see `orchestra.objects.ownership.packing`). The bytes sent to clients have the managed
-fields expanded to Kubernetes' form. The re-exported function `with_expanded_fields` expands them in a decoded
-object.
+fields expanded to Kubernetes' form. `expanded` does that to encoded metadata, and the re-exported function
+`with_expanded_fields` to a decoded object.
+
+Of a `Kind`, `message` is the protobuf class, and `prefix` is the beginning of its objects' store keys.
 """
 
 from collections import OrderedDict

@@ -4,7 +4,10 @@
 drives the election (`election.py`) in which the agents choose one *holder* for each address. They do so by
 sending *advertisements* to each other, while an *announcement* is a gratuitous ARP or NDP message to the
 link's other machines. A *sibling* is another agent on this machine. `Blocks` is a set of addresses, as a
-bitmap for each prefix (an address without its last byte).
+bitmap for each prefix (an address without its last byte). `add` sets bits in the bitmap of one prefix.
+
+`Election` is a state machine without I/O. `elapse` advances its clock, `wait_ms` is the time until its `step`
+has something to do, and `step` returns what to announce and to advertise.
 
 The speaker has a thread of its own, so that a busy event loop does not look like a dead node. The kernel
 keeps forwarding an address's traffic meanwhile, and a takeover would needlessly break the clients'
@@ -109,6 +112,7 @@ class Speaker:
     def commit(self) -> None:
         """Puts the changes into effect. Raises: OSError."""
         if self._committed != (self._known, self._wanted):
+            # This joins the multicast groups to which the NDP queries for these addresses are sent.
             self._sockets.listen_for(self._known)
             self._committed = (dict(self._known), dict(self._wanted))
             os.eventfd_write(self._wake, 1)
@@ -167,6 +171,7 @@ class Speaker:
     def _receive(self) -> None:
         for advertisement, is_sibling in self._sockets.advertisements():
             self._election.handle_advertisement(advertisement, is_sibling=is_sibling)
+        # The queries are ARP requests and NDP neighbour solicitations.
         for query in self._sockets.address_queries():
             if contains(self._election.held, query.target):
                 self._sockets.send(arp_ndp.reply_frame(query, self._mac))
@@ -175,12 +180,13 @@ class Speaker:
         before = self._packets_received
         self._packets_received = self._sockets.packets_received()
         if self._packets_received != before:
+            # Any received packet shows the election that this node is not cut off from the link.
             self._election.record_received_packet()
         output = self._election.step()
         for prefix, bits in output.announce.items():
             add(self._unannounced, prefix, bits)
-        # Announce before advertising. If a holder with a better claim reacts to the advertisement, its
-        # announcement then comes last, and stays in the neighbours' caches.
+        # Announce before advertising. Another agent may hold the same address and have precedence. If it
+        # reacts to the advertisement, its announcement then comes last, and stays in the neighbours' caches.
         if self._unannounced:
             self._announce_some()
         if output.advertisement is not None:

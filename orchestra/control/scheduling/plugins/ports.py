@@ -1,6 +1,7 @@
 """The scheduler's filter plugin for hostPort conflicts, like kube-scheduler's NodePorts.
 
-A PodShape has the fields of a pod that affect scheduling. See `contract.py` for the plugin interfaces.
+A PodShape has the fields of a pod that affect scheduling. A NodeView is the scheduler's record of a node, and
+its `host_ports` are those of the node's pods. See `contract.py` for the plugin interfaces.
 """
 
 from collections.abc import Iterable, Iterator
@@ -8,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from orchestra.control.scheduling.model.nodes import NodeView
 from orchestra.control.scheduling.model.pod_shape import ANY_ADDRESS, PodShape
 
-# The protocol, the address and the port.
+# The protocol, the address and the port. The address is ANY_ADDRESS for a hostPort without a hostIP.
 HostPort = tuple[str, str, int]
 
 

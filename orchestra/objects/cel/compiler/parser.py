@@ -1,4 +1,4 @@
-"""Parses a CEL expression to a syntax tree (`tree.py`), for `Environment.compile`.
+"""Parses a CEL expression to a syntax tree (`tree.py`), which is the first step of compiling it.
 
 "The library" here is Google's cel-cpp, which does the parsing and expands macros. It returns its tree as a
 serialized protobuf message. No Python package has the classes for that message, so this module decodes the
@@ -6,6 +6,9 @@ wire format itself; the numbers in the code are the field numbers of syntax.prot
 
 The library refuses more than 32 levels of nesting, and counts each operator of `a + b + c` as a level. Such
 an expression is parsed in "pieces": subexpressions that `chains.py` chooses, and whose trees are then joined.
+A `Span` is the start and the end offset of a piece.
+
+The fields of an `ExprNode` are its kind, its offset in the text, a name, a value, and its subexpressions.
 
 Source: https://github.com/google/cel-spec/blob/v0.24.0/proto/cel/expr/syntax.proto
 """
@@ -48,6 +51,7 @@ def parse(text: str) -> ExprNode:
     """Returns the syntax tree of an expression. Raises: CompileError."""
     if len(text) > LENGTH_MAX:
         raise CompileError(f"expression code point size exceeds limit: size: {len(text)}, limit {LENGTH_MAX}")
+    # This replaces lone surrogates, which UTF-8 cannot encode.
     text = utf8(text).decode()
     try:
         return _Reader(text, []).read((0, len(text)), 0)
@@ -234,6 +238,7 @@ class _Reader:
                 return ExprNode("message", offset, _string_field(fields, 1))
             case 8:  # struct_expr: 2 entries, each with 3 map_key, 4 value, 5 optional_entry
                 entries = [_decode_fields(entry) for entry in fields.get(2, ())]
+                # `args` alternates keys and values. These are the positions of the optional entries' values.
                 optional = {2 * at + 1 for at, entry in enumerate(entries) if 5 in entry}
                 parts = [part for entry in entries for part in children(3, 4, among=entry)]
                 return ExprNode("map", offset, value=optional, args=parts)

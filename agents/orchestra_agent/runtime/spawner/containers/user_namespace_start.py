@@ -3,6 +3,9 @@
 The pod's user namespace has to own the PID namespace, or root in the container could neither mount /proc nor
 enter that namespace. So PID 1 is forked without the node's privileges. A second process in its PID namespace
 has them, builds the root file system, and exits. PID 1 then enters that root, as `kubectl exec` would.
+
+This runs in the spawner, the parent of all containers. A `ProcessConfig` is a dict that describes the process
+to start.
 """
 
 from __future__ import annotations
@@ -43,29 +46,36 @@ def start(
     cgroup_files: list[str] = []
 
     def fork() -> int:
+        """Forks a child for the container's cgroup. Returns its pid, or 0 in the child."""
         pid, cgroup_files[:] = groups.fork(cgroups.group_of(config["container"]))
         return pid
 
     def enter() -> None:
+        """Moves this process into the container's cgroups and into the pod's user namespace."""
         cgroups.join(cgroup_files, config["oom_score"])
         users.enter(config, tuple(fd for fd in streams if fd >= 0))
 
     def become_program() -> None:
         building.close()
+        # `root` is a descriptor of the mount namespace, or -1 if the second process has failed.
         if (root := user_namespaces.await_root(waiting)) >= 0:
             run({**config, "cgroup_files": []}, root, None)
         os._exit(child.EXIT_NOT_STARTED)
 
     with waiting, building:
+        # `fork` creates a short-lived helper, which calls `enter`, creates the PID namespace, and forks
+        # PID 1. PID 1 calls `become_program`.
         pid_1 = user_namespaces.fork_pid_1(fork, enter, become_program)
         namespace = -1
         try:
             namespace = os.open(f"/proc/{pid_1}/ns/pid", os.O_RDONLY | os.O_CLOEXEC)
+            # Children that are forked in this block are put into the PID namespace of PID 1.
             with pid_namespaces.entered(namespace):
                 if fork() == 0:
                     builder_config: ProcessConfig = {
                         **config,
                         "cgroup_files": cgroup_files,
+                        # The second process must not create a terminal in the container's /dev/pts.
                         "own_terminal": False,
                         # With this socket, `run` only builds the root, sends its mount namespace, and exits.
                         "hand_over_fd": building.fileno(),
