@@ -1,6 +1,7 @@
 """The keys of the gRPC metadata in calls between clients, masters (control-plane servers) and node agents.
 
-`Session` is an agent's long-lived stream to the leading master. Another master, a follower, may relay it.
+`Session` is an agent's long-lived stream to the leader (the master that runs the controllers). Another
+master, a follower, may relay it.
 """
 
 import time
@@ -14,14 +15,15 @@ WANTS_RELAY: Final = "orchestra-wants-relay"
 # In a `Session` call in a large cluster: asks a follower to keep the agent's connection and relay the call,
 # which spares the leader a connection. The follower passes this key on to the leader.
 RELAY_VIA_FOLLOWER: Final = "orchestra-held"
-# A whole entry, sent by a client that knows other masters. A master that cannot serve the call now then fails
-# it at once, instead of waiting.
+# A key with its value, sent by a client that knows other masters. A master that cannot serve the call now
+# then fails it at once, instead of waiting.
 HAS_OTHER_MASTERS: Final = ("orchestra-has-others", "true")
 # In a call that a master forwards to the leader: the forwarding master. Such a call is not forwarded again.
 FORWARDED_BY: Final = "orchestra-forwarded-by"
 # In a response: the master's time, in nanoseconds since the Unix epoch.
 MASTER_TIME: Final = "orchestra-time"
-# In a stream that an agent opens for logs, exec and the like: the ID of the master's `OpenStream` request.
+# In a stream that an agent opens for logs, exec and the like: the ID of the `OpenStream` message with which
+# the master has asked the agent to open it.
 OPEN_STREAM_ID: Final = "orchestra-relay"
 # In any call: "Bearer TOKEN".
 AUTHORIZATION: Final = "authorization"

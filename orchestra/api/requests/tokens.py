@@ -2,6 +2,11 @@
 
 The signing keys come from the `Gate`, which is the master's access control. A token can be bound to an
 object, and is then valid only while that object exists.
+
+CALLER is a context variable with the authenticated client of the current request. Its `user.node` is the
+node's name if it is a node's agent (like the kubelet), and otherwise "". Agents call the leader, which is the
+master that runs the controllers. The object store's `review_dispatcher` runs admission webhooks and
+ValidatingAdmissionPolicies.
 """
 
 from collections.abc import Sequence
@@ -42,11 +47,15 @@ def check_audiences_and_lifetime(audiences: Sequence[str], seconds: int) -> None
 def check_node_token(node: str, bound: ApiObject | None, request: authentication.TokenRequestSpec) -> None:
     """Raises Forbidden unless a node's request matches a projected token volume of one of its own pods."""
     audiences = list(request.audiences) or [""]
+    # `POD.message` is the protobuf class of pods.
     if not isinstance(bound, POD.message):
         raise Forbidden("node requested token not bound to a pod")
     if not request.boundObjectRef.uid:
         raise Forbidden("node requested token with a pod binding without a uid")
-    if bound.spec.nodeName != node or mirrored_hash(bound):
+    # Only the mirror pod of a static pod has this hash. A node creates such pods itself, so it gets no token
+    # for them.
+    is_mirror_pod = bool(mirrored_hash(bound))
+    if bound.spec.nodeName != node or is_mirror_pod:
         raise Forbidden("node requested token bound to a pod scheduled on a different node")
     if len(audiences) > 1:
         raise Forbidden("node may only request 0 or 1 audiences")
@@ -94,6 +103,7 @@ def signed_token(
     """
     keys = gate.keys
     now = gate.credential_cache.now_seconds()
+    # The signing key is the newest one.
     # A token signing key has the ID of the certificate authority that it was created with.
     key = keys.trust.authorities[-1].id
     claims = Claims(
@@ -128,8 +138,10 @@ def first_token_signer(gate: Gate, objects: ObjectStore, informers: Informers) -
     """
     caller = CALLER.get()
     node = caller.user.node
+    # This is the user system:node:NAME, against which admission rules are matched.
     author = authors.node_author(caller.user.node)
-    # If another master relays the agent's stream, the call has no node credential, so look it up by name.
+    # These are the IDs of the node's credentials. If another master relays the agent's stream, the call has
+    # no node credential, so look it up by the node's name.
     holders = (caller.credential,) if caller.credential else gate.credential_cache.by_node.get(node, ())
     if not node or len(holders) != 1:
         return no_token
@@ -140,8 +152,11 @@ def first_token_signer(gate: Gate, objects: ObjectStore, informers: Informers) -
         spec = pod.spec
         namespace = pod.metadata.namespace
         is_new = spec.automountServiceAccountToken and not pod.status.HasField("startTime")
-        if not is_new or spec.nodeName != node or mirrored_hash(pod) or not gate.keys.has_keyring:
+        is_mirror_pod = bool(mirrored_hash(pod))
+        # `has_keyring` is false while this master waits for the newest signing keys.
+        if not is_new or spec.nodeName != node or is_mirror_pod or not gate.keys.has_keyring:
             return b""
+        # This is the name of the pod's ServiceAccount.
         name = account_of(pod)
         account = accounts.get(namespace, name)
         host = nodes.get("", node)

@@ -1,7 +1,8 @@
 """The TokenRequest API (`serviceaccounts/token`), and OIDC discovery for ServiceAccount tokens.
 
 Other systems verify these tokens with the issuer's discovery document and key set (JWKS). The signing keys
-come from the `Gate`, the master's access control. `assembly.py` calls `add_tokens`.
+come from the `Gate`, the master's access control. `assembly.py`, which builds the REST API's table of routes,
+calls `add_tokens`.
 
 Source: OpenID Connect Discovery 1.0 §3, RFC 7517 §5.
 """
@@ -51,6 +52,7 @@ def add_tokens(routes: Routes, objects: ObjectStore, gate: Gate) -> None:
             kind_api_version="authentication.k8s.io/v1",
         )
     )
+    # These are the paths of the discovery document and of the key set.
     for path in ISSUER_PATHS:
         routes.add_non_resource(path, tokens.issuer)
 
@@ -64,10 +66,12 @@ class _Tokens:
 
     async def create(self, call: RestCall) -> HttpResponse:
         """Answers a TokenRequest. A dry run gets no token."""
+        # The target has the parts of the request's URL. Its `name` is that of the ServiceAccount.
         target = call.target
         dry_run = is_dry_run(call.query.all("dryRun"), "CreateOptions")
         request: authentication.TokenRequest = await call.read_object()
         if not request.spec.HasField("expirationSeconds"):
+            # The default lifetime is one hour.
             request.spec.expirationSeconds = TOKEN_SECONDS
         write_options = parse_write_options(call, "CreateOptions")
         request = await admit_token_request(
@@ -93,6 +97,8 @@ class _Tokens:
             if spec.HasField("boundObjectRef")
             else None
         )
+        # This is the request's authenticated client. `user.node` is the node's name if the client is a node's
+        # agent (like the kubelet), and otherwise "".
         caller = CALLER.get()
         if caller.user.node:
             check_node_token(caller.user.node, bound, spec)
@@ -103,6 +109,7 @@ class _Tokens:
         if isinstance(bound, POD.message) and bound.spec.nodeName:
             with contextlib.suppress(NotFound):
                 node = await self._objects.get(NODE, "", bound.spec.nodeName)
+        # This waits until this master has the newest signing keys.
         await self._gate.keys.wait_ready()
         token, claims = signed_token(
             self._gate,
@@ -134,6 +141,7 @@ class _Tokens:
         namespace = account.metadata.namespace if kind.namespaced else ""
         account_name = account.metadata.name
         bound = await self._objects.get(kind, namespace, reference.name)
+        # `POD.message` is the protobuf class of pods, and `account_of` returns a pod's ServiceAccount name.
         if isinstance(bound, POD.message) and account_of(bound) != account_name:
             raise BadRequest(
                 f'cannot bind token for serviceaccount "{account_name}" to pod running with different '
@@ -147,6 +155,7 @@ class _Tokens:
         """Answers with the discovery document or the key set. Without authentication, neither exists."""
         keys = self._gate.keys
         try:
+            # This waits for the newest keys, and raises NotSupported if the cluster has no authentication.
             await self._gate.credential_cache.wait_ready()
         except NotSupported as error:
             raise NotFound(error.message) from None

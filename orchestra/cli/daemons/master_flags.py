@@ -3,7 +3,8 @@
 The other `*_flags` modules contribute groups of flags. By default the masters keep the cluster's state in an
 "embedded" store, which they replicate with Raft over their peer addresses; the alternative is an external
 etcd. `options` has an attribute with the value of each flag, and `given_flags` has the names of the flags
-that were set explicitly.
+that were set explicitly. The "leader" is the master that runs the controllers, and an "agent" is a node's
+daemon, like the kubelet.
 """
 
 from collections.abc import Mapping
@@ -45,7 +46,7 @@ _EMBEDDED_ONLY = (
     "backup-to",
     "watch-progress-notify-interval",
 )
-# The flags that SIGHUP can change in a running master.
+# The flags that SIGHUP can change in a running master. The other `*_flags` modules define and describe them.
 RELOADABLE = (
     "audit-level",
     "audit-log-path",
@@ -63,6 +64,7 @@ DEFAULT_LISTEN = "127.0.0.1:7070"
 DEFAULT_DATA_DIR = "./orchestra-master"
 
 FLAGS = (
+    # This is --config, a file with values for the other flags.
     CONFIG,
     Flag("name", "The name of this master, unique in the cluster.", default="m1"),
     Flag("data-dir", "The directory of the store and of pushed images.", default=DEFAULT_DATA_DIR),
@@ -89,6 +91,7 @@ FLAGS = (
         "The peer addresses of all masters of a new cluster, this one included "
         "(m1=HOST:PORT,m2=HOST:PORT,...). Give all masters the same list.",
         type="list",
+        # With this, the file of --config may give the list as a map.
         pair_separator="=",
         check=lambda words: initial_cluster(words),  # noqa: PLW0108 - it is defined below
     ),
@@ -136,7 +139,9 @@ FLAGS = (
     *maintenance_flags.FLAGS,
     *ETCD_FLAGS,
     *security_flags.FLAGS,
+    # How long a node whose agent is lost keeps its pods before they are replaced.
     NODE_EVICTION_GRACE,
+    # How long a node may have no contact with a master before it stops the pods that must not run twice.
     NODE_LEASE,
     Flag("with-parent", "Stop when standard input is closed.", type="bool"),
 )
@@ -144,6 +149,8 @@ FLAGS = (
 
 def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
     """Validates the flags, and returns the settings that they describe. Raises: UsageError."""
+    # The join string is what `orchestra token create` prints. This returns it parsed, or None, and sets the
+    # defaults in `options` that suit a joining master.
     join = security_flags.apply_join_string(options, given_flags)
     if options.node_eviction_grace < 0:
         raise UsageError("--node-eviction-grace must not be negative")
@@ -203,6 +210,7 @@ def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
             f"--processes={settings.processes} is for the embedded store: on etcd, start more masters instead"
         )
     settings = security_flags.with_security(settings, options, join)
+    # A virtual IP is held by one ready master at a time. The cluster address is the one for kubeconfigs.
     return address_flags.with_addresses(settings, options.virtual_ip, options.cluster_address)
 
 
@@ -216,6 +224,7 @@ def _processes(text: str) -> int:
 
 
 def _validated_etcd_settings(options: Any, given_flags: set[str]) -> tuple[tuple[str, ...], EtcdAccess]:
+    """Returns the external etcd's addresses (none for the embedded store), and the credentials for it."""
     addresses, access = etcd_settings(options, given_flags)
     if addresses:
         for flag in _EMBEDDED_ONLY:

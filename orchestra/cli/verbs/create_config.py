@@ -1,6 +1,7 @@
 """Implements `orchestra create configmap` and `create secret`, which build objects from literals and files.
 
-They take the same flags as kubectl's. `create.py` registers them.
+They take the same flags as kubectl's. `create.py` registers them. A `Session` is one run of a command: its
+flags' values (`options`), its positional arguments, and its output.
 """
 
 import ssl
@@ -20,7 +21,8 @@ _DOCKER_KEY = ".dockerconfigjson"
 async def _create_object(session: Session, obj: core.ConfigMap | core.Secret) -> int:
     if session.options.append_hash:
         obj.metadata.name += f"-{sources.content_hash(obj)}"
-    # This sends the write and prints its result. It honors --dry-run and --output.
+    # This sends the write and prints its result. It honors --dry-run, and `finish` prints the object if
+    # --output asks for it.
     changes = ChangePrinter(session)
     await changes.create(obj)
     changes.finish()
@@ -38,6 +40,7 @@ def _read_data(session: Session, kind_name: str) -> dict[str, bytes]:
         options.from_literal,
         options.from_file,
         options.from_env_file,
+        # These are this process's variables, for the lines of an env file that have only a key.
         sources.environment(),
         session.warn,
     )
@@ -113,6 +116,7 @@ async def _create_docker_registry_secret(session: Session) -> int:
 _COMMON_FLAGS = (
     DRY_RUN,
     OUTPUT,
+    # This is --show-managed-fields.
     MANAGED_FIELDS,
     FIELD_MANAGER,
     VALIDATE,

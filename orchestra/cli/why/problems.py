@@ -1,7 +1,11 @@
 """Collects the problems of applications and sites (served host names) for `orchestra doctor`.
 
-It makes the same requests to the leader of the control plane as the dashboard: first for the overview, which
-lists the problems, and then for the chain of causes of each problem.
+`orchestra doctor` checks this machine and the cluster, and prints *findings*: faults, each with a `remedy`
+that says what to do. An application is a top-level workload, such as a Deployment, or a pod without one.
+
+This module makes the same requests as the dashboard, to the leader (the master that runs the controllers):
+first for the overview (`summary`), which lists the problems, and then for the chain of causes of each problem
+(`explain`). A problem's `subject` is the object that has it. The `session` has the command's API client.
 """
 
 import shlex
@@ -36,6 +40,7 @@ async def problem_findings(session: Session, on_skipped: Callable[[str], None]) 
         summary = await session.client.summary(namespace, problems=_PROBLEMS_MAX)
         where = "" if "pods" in summary.hidden else f" outside the namespace {namespace}"
         on_skipped(f"applications and sites{where} (your role does not allow it)")
+    # `bad_sites` is the number of sites with problems. An older leader leaves it unset.
     if not summary.HasField("bad_sites"):
         on_skipped("sites and their certificates (the leading master is too old to check them)")
     if len(summary.problems) == _PROBLEMS_MAX:
@@ -60,6 +65,7 @@ async def _finding(session: Session, problem: pb.Problem, *, is_explained: bool)
     details: list[str] = []
     if is_explained:
         try:
+            # This adds the last lines of the logs of the containers in the chain.
             diagnosis = await with_logs(session, await session.client.explain(subject))
         except ApiError as error:
             details = [f"It cannot be explained: {error.message}"]
@@ -68,4 +74,5 @@ async def _finding(session: Session, problem: pb.Problem, *, is_explained: bool)
             if any(step.ref.kind == "Pod" or step.events for step in diagnosis.steps):
                 details = diagnosis_lines(diagnosis, subject.namespace, session.cluster_flags)
     text = f"{kind} {subject.namespace}/{subject.name}: {problem.text.removesuffix('.')}"
+    # `printable` escapes the characters with which an object's content could control the terminal.
     return Finding(printable(text), printable(remedy), is_fatal=False, details=tuple(details))

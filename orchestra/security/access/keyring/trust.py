@@ -1,14 +1,17 @@
 """Reads and changes the cluster's Trust record and keyring in place, without I/O.
 
-Both are defined in `trust_v1.proto`. The keyring holds the cluster's secret keys. The Trust record is in the
-store, and lists the certificate authorities ("authorities") and the masters. A founding authority is a
-temporary one, which the masters of a new cluster derive from a shared token.
+Both are defined in `trust_v1.proto`. The keyring holds the cluster's secret keys: the authorities' private
+keys, the keys that sign ServiceAccount tokens (`token_keys`), and those that encrypt Secrets (`secret_keys`).
+The Trust record is in the store, and lists the certificate authorities ("authorities") and the masters. A
+founding authority is a temporary one, which the masters of a new cluster derive from a shared token.
+
+The *stage* says how far a cluster has moved from open (no TLS, no credentials) to secure. The command
+`orchestra cluster secure` starts that move in a running cluster.
 
 Each master registers a public key in the record, and any master that has the keyring encrypts ("wraps") it
 for the others. This one mechanism serves a new cluster, a new master, `orchestra cluster secure` and every
-rotation. The record has the unencrypted keyring only if the masters have no disk for a key file.
-
-The *stage* says how far a cluster has moved from open (no TLS, no credentials) to secure.
+rotation. The record has the unencrypted keyring (`clear_keyring`) only if the masters have no disk for a key
+file.
 
 A parameter `members` has the names of the masters in the Raft group. It is empty on an external etcd cluster.
 """
@@ -27,7 +30,7 @@ from orchestra.security.pki.keys import key_id, new_key, public_key_of, wrap
 # Each authority adds a certificate to every handshake. A machine that misses more rotations must join again.
 AUTHORITIES_MAX: Final = 16
 SECRET_KEYS_MAX: Final = 1024
-# How many names of removed masters the record keeps.
+# How many names of removed masters the record keeps in `former`. Those masters still have the earlier keys.
 _FORMER_MAX: Final = 64
 
 
@@ -50,6 +53,7 @@ def add_authority(trust: pb.Trust, keyring: pb.Keyring, now_seconds: int, foundi
     public_key = public_key_of(key)
     authority = pb.Authority(
         id=key_id(public_key),
+        # The second argument is the private key that signs, so this certificate is self-signed.
         certificate=authority_certificate(public_key, key),
         founding=bool(founding_key),
         created_seconds=now_seconds,

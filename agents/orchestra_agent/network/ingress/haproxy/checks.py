@@ -1,7 +1,8 @@
 """Finds the rules and certificates that HAProxy rejects, before they can break its whole configuration.
 
 A snippet is a few lines of configuration that contain a user's text, such as a regular expression from an
-Ingress. `proxy.py` has each new snippet and certificate checked here, and leaves out those that fail.
+Ingress. A `Pem` is a certificate with its private key, and a digest of both. `proxy.py` has each new snippet
+and certificate checked here, and leaves out those that fail.
 """
 
 import asyncio
@@ -27,7 +28,11 @@ _PATTERN: Final = re.compile(
 
 
 class ConfigChecker:
-    """Runs `haproxy -c` on configurations that have one section for each thing to check."""
+    """Runs `haproxy -c` on configurations that have one section for each thing to check.
+
+    `folder` has HAProxy's configuration, `program` is the command that runs HAProxy, and `version` is its
+    major and minor version.
+    """
 
     def __init__(self, folder: Path, program: Sequence[str], version: Version) -> None:
         self._scratch = folder / "check"
@@ -35,6 +40,7 @@ class ConfigChecker:
         # getcwd(3), which would fail in `_scratch` if that is a pod's volume in another mount namespace.
         self._links = folder.with_name(f"{folder.name}-check")
         self._program = program
+        # Each checked configuration begins with the real sections `global` and `defaults`, and a frontend.
         self._head = global_sections(version) + "frontend any\n  bind unix@any\n"
 
     async def rejected(self, snippets: Collection[str], pems: Collection[Pem]) -> dict[str, str]:
@@ -58,6 +64,8 @@ class ConfigChecker:
 
     def _prepare(self, pems: Collection[Pem]) -> None:
         self._scratch.mkdir(mode=0o700, exist_ok=True)
+        # These are the files with the proxy's error responses. `write_private` makes a file readable only by
+        # its owner and its group.
         for name, text in error_files().items():
             write_private(self._scratch / name, text.encode())
         for pem in pems:
