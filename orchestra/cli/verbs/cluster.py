@@ -1,12 +1,15 @@
 """Implements `orchestra cluster`, which secures an insecure cluster, and rotates its keys.
 
-An "open" cluster has neither TLS nor authentication. `cluster secure` takes it through the stages OPEN,
-PREPARING, MOVING and SECURE while it runs. The masters (control plane servers) do the work, and the commands
-here only request each step and poll the SecurityStatus.
+An "open" cluster has neither TLS nor authentication. `cluster secure` takes it, while it runs, through the
+stages OPEN, PREPARING (the masters get their keys), MOVING (credentials work, but are optional) and SECURE.
+The masters (control plane servers) do the work, mostly the leader, which is the one that runs the
+controllers. The commands here only request each step and poll the SecurityStatus.
 
 An "authority" is a certificate authority (CA) of the cluster. A master or a node is "behind" until it has the
 newest stage and keys, and a Secret is behind until it is encrypted with the newest key. A "join string" is
 the token with which a new machine joins the cluster.
+
+A `Session` is one run of a command: its flags' values (`options`), its API client and its output.
 """
 
 import asyncio
@@ -135,10 +138,13 @@ async def _ensure_caller_has_credentials(session: Session) -> None:
     # UNSECURED is the identity of a caller without credentials in an open cluster.
     if is_owner or (await session.client.whoami()).name != UNSECURED.name:
         return
+    # This is the user's configuration file. Like a kubeconfig, it has named contexts, each with a server and
+    # credentials.
     config = load_config()
     user = f"admin-{os.urandom(3).hex()}"
     # If the file cannot be written, fail now, and not after creating a user whose token would be lost.
     save_config(config)
+    # SUPERUSERS is the group system:masters.
     new_user = await session.client.create_user(user, [SUPERUSERS])
     # The token goes into the first context that names this server, or else into a new context.
     names = (session.options.context, config.current, *config.contexts)
@@ -166,6 +172,7 @@ async def _status(session: Session) -> int:
             state = "signs"
         else:
             state = "trusted"
+        # This is a time such as 2026-01-01T00:00:00Z.
         created = format_seconds(authority.created_seconds)
         lines.append(f"Authority:\t{authority.id[:8]} {state}, made {created}")
     if status.stage >= MOVING:
@@ -177,6 +184,7 @@ async def _status(session: Session) -> int:
     if status.stage != OPEN:
         lines.append(f"Masters behind:\t{', '.join(status.masters_behind) or '<none>'}")
         lines.append(f"Nodes behind:\t{', '.join(status.nodes_behind) or '<none>'}")
+    # `align` turns the tabs into aligned columns.
     session.write(align("\n".join(lines) + "\n"))
     return 0
 
@@ -235,6 +243,7 @@ async def _encrypt(session: Session) -> int:
         raise UsageError("name at least one RESOURCE, such as configmaps or widgets.example.com")
     resources = []
     for word in session.arguments:
+        # A name of a built-in kind, such as `cm`, is replaced by its resource. Other words are sent as given.
         kind = kind_named(word)
         resources.append(kind.resource if kind else word)
     remedy = "start all masters with this version of Orchestra, and run this again"

@@ -1,6 +1,7 @@
 """The subcommands of `orchestra create` for ServiceAccounts, their tokens, and RBAC roles and bindings.
 
-They take the same flags as kubectl's. `create.py` registers them.
+They take the same flags as kubectl's. `create.py` registers them. A `Session` is one run of a command: its
+flags' values (`options`), its positional arguments, its API client and its output.
 """
 
 import math
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
 
 
 async def _create_object(kind: Kind[Any], session: Session) -> int:
+    # This sends the write and prints its result. It honors --dry-run, and `finish` prints the object if
+    # --output asks for it.
     changes = ChangePrinter(session)
     obj = kind.new()
     obj.metadata.name = session.single_argument("NAME")
@@ -58,8 +61,10 @@ async def _fill_role(role: "RoleLike", session: Session) -> None:
     resources_by_group: dict[str, list[str]] = {}
     for word in options.resource:
         name, slash, subresource = word.partition("/")
+        # "users" and "groups" are not kinds. They exist only in rules for the verb `impersonate`.
         if "." not in name and name not in ("*", "users", "groups"):
-            # Expands a short name, such as `deploy` to `deployments.apps`.
+            # Expands a short name, such as `deploy` to `deployments.apps`. The cluster's custom kinds are
+            # fetched only if no built-in kind has the name.
             name = (await with_custom_kinds(session, partial(parse_kind, name))).resource
         plural, _, group = name.partition(".")
         resources_by_group.setdefault(group, []).append(plural + slash + subresource)
@@ -151,6 +156,7 @@ ACCESS_COMMANDS = (
             f"create {word}",
             f"Create a {kind.kind}.",
             "NAME [options]",
+            # MANAGED_FIELDS is --show-managed-fields.
             (DRY_RUN, OUTPUT, MANAGED_FIELDS, FIELD_MANAGER, VALIDATE, *flags),
             f"orchestra create {word} {example}",
             partial(_create_object, kind),

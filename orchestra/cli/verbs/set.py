@@ -1,7 +1,12 @@
 """Implements `orchestra set image`, `resources`, `selector` and `serviceaccount`, which work like kubectl's.
 
 Each subcommand defines a function that changes an object in place. `change_all` fetches the named objects,
-calls that function on each, and sends the difference as a patch. `set env` is in `set_env.py`.
+calls that function on each, and sends the difference as a patch. Its last argument is printed after each
+changed object's name. `set env` is in `set_env.py`.
+
+A `Session` is one run of a command, with its flags' values (`options`) and its positional `arguments`. FLAGS
+are the flags that all subcommands have, such as -f and --dry-run, and TARGETS_USAGE is the synopsis of the
+arguments that name objects.
 """
 
 from orchestra.base.errors import OrchestraError, UsageError
@@ -26,6 +31,7 @@ from orchestra.objects.selectors import parse_label_selector
 
 
 async def _set_image(session: Session) -> int:
+    # `edits.set` has the arguments of the form KEY=VALUE, and `edits.remove` those of the form KEY-.
     object_words, edits = split_names_and_edits(session.arguments, "container")
     if edits.remove or not edits.set or not all(edits.set.values()):
         raise UsageError("name each image as CONTAINER=IMAGE, or as '*=IMAGE' for all containers")
@@ -34,6 +40,7 @@ async def _set_image(session: Session) -> int:
 
     def change(obj: ApiObject) -> None:
         for name, image in edits.set.items():
+            # These are the containers and init containers whose names match, with * as a wildcard.
             for container in containers_of(obj, name):
                 container.image = image
 
@@ -44,6 +51,7 @@ def _parse_quantities(text: str, flag: str) -> dict[str, str | None]:
     """Parses `cpu=1,memory=0` into quantities by resource. A 0 becomes None, which means removal."""
     try:
         pairs = parse_key_values(text, flag).items()
+        # `nanos` is a quantity's amount in billionths.
         return {name: value if parse_quantity(value).nanos else None for name, value in pairs}
     except ValueError as error:
         raise UsageError(f"invalid {flag}: {error}") from None
@@ -86,6 +94,7 @@ async def _set_selector(session: Session) -> int:
         raise UsageError(f'a service selects by KEY=VALUE only, each key once: "{text}"')
 
     def change(obj: ApiObject) -> None:
+        # `SERVICE.message` is the protobuf class of Services.
         if not isinstance(obj, SERVICE.message):
             raise OrchestraError(f"{object_name(obj)}: set selector is for services")
         obj.spec.selector.clear()
@@ -139,6 +148,7 @@ COMMANDS = (
                 f"{TARGETS_USAGE} [--limits=LIMITS] [--requests=REQUESTS] [options]",
                 (
                     *FLAGS,
+                    # This is -c, or --containers.
                     CONTAINERS,
                     Flag("limits", "The limits, such as cpu=200m,memory=512Mi. 0 removes a limit."),
                     Flag("requests", "The requests, such as cpu=100m,memory=256Mi. 0 removes a request."),

@@ -57,6 +57,7 @@ async def _claims_without_last_copy(client: Client, node: str) -> dict[str, str]
     Each is mapped to the reason why no copy will be made, or to "" if the copy is under way.
     """
     try:
+        # These are the replicated volumes that may have data which is missing from their replicas.
         found = list(filter(lacks_last_copy, (await client.list(PERSISTENT_VOLUME, "")).items))
         if not found:
             return {}
@@ -65,6 +66,8 @@ async def _claims_without_last_copy(client: Client, node: str) -> dict[str, str]
         # Skipping the wait loses no data: a volume that lacks its last copy does not fail over.
         return {}
     pods = (await client.list(POD, "", fields=f"spec.nodeName={node}")).items
+    # A volume is due for its last copy if it is stored on this node, and no unfinished pod there uses it.
+    # `claim_of` returns the namespace and the name of its claim.
     return {
         "/".join(claim_of(each)): why_no_last_copy(each) or node_problem
         for each in volumes_due_for_last_copy(found, node, pods)

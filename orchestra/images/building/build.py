@@ -1,16 +1,21 @@
 """Builds an image from a folder, a wheel or a program, for the kinds of nodes that a cluster has.
 
-`orchestra push` calls this, and so does `orchestra up` for a watched folder. A folder with a Dockerfile goes
-to an external builder (`dockerfiles.py`). Any other source is packed into /app without a container engine,
-and its Python requirements are installed into /app/.packages.
+`orchestra push` calls this, and uploads the image. So does `orchestra up`, which runs a local cluster, for a
+folder that it watches for changes. A folder with a Dockerfile goes to an external builder (`dockerfiles.py`).
+Any other source is packed into /app without a container engine, and its Python requirements are installed
+into /app/.packages.
 
 Without a base image, the result runs on top of the node's own files, and so depends on the node's Python and
-C library. A `NodeTarget` (a kind of node) is a platform with those two versions. One variant of the image is
-built for each kind. If the variants differ, they are joined in an index, from which each node picks its own.
+C library. The image label `labels.BASE` then has the value `labels.NODE`. A `NodeTarget` (a kind of node) is
+a platform with those two versions. Its `python` is "" if it is unknown or does not matter, and NO_PYTHON for
+a node without Python. One variant of the image is built for each kind. If the variants differ, they are
+joined in an OCI index, from which each node picks its own.
 
 An `ImageTree` is a manifest with its `blobs` (the config, then the layers), or an index with its `images`.
-`settings` is the `config` member of an image's config, which has Env, Cmd, Labels and so on. `member`,
-`members` and `string_map` read a value from a JSON object, and check its type.
+Its `with_target` sets the kind of node for which an index lists it. `settings` is the `config` member of an
+image's config, which has Env, Cmd, Labels and so on. `member`, `members` and `string_map` read a value from a
+JSON object, and check its type. A `workspace` has the build's scratch folder and cache, and its `report`
+shows a line to the user.
 """
 
 import asyncio
@@ -142,7 +147,7 @@ async def build_and_check(recipe: Recipe, workspace: BuildWorkspace) -> BuildRep
     variants = await _build_variants(recipe._replace(python=python), contents, cluster, workspace)
     is_for_nodes = not (recipe.platforms or binary)
     image = _join_variants(variants, _FOR_NODES if is_for_nodes else {})
-    # The requirements that the index does not declare, but that deserve a warning.
+    # This is what a node needs beyond what the index declares. A node that lacks it only causes a warning.
     also_needed = binary if recipe.base is None else None
     if recipe.python and not named and any(each.binds_python for each in variants):
         also_needed = NodeTarget(_ANY_PLATFORM, recipe.python)
@@ -181,6 +186,7 @@ async def _build_dockerfile(file: Path, recipe: Recipe, workspace: BuildWorkspac
     cluster = await recipe.find_cluster()
     if not cluster.nodes and not recipe.platforms:
         workspace.report(f"{cluster.why_none}, so this machine stands in for them: see --platform")
+    # These are the platforms that the user has named, or else the nodes', or else this machine's.
     platforms = platforms_for(cluster.nodes, recipe.platforms)
     job = DockerfileBuild(file, builder, workspace)
     images = [await job.image_for(each) for each in platforms]
@@ -194,6 +200,7 @@ async def _build_dockerfile(file: Path, recipe: Recipe, workspace: BuildWorkspac
 
 async def _pack_source(recipe: Recipe, workspace: BuildWorkspace) -> _Contents:
     """Packs the source's files into layers, and inspects the program that the command starts."""
+    # `layer_of` needs the time at which the files were listed, for its cache of the layers' digests.
     began = time.time_ns()
     entries, command, requirements = await asyncio.to_thread(_list_source, recipe, workspace)
     # The paths in the image of the program, and of the script that it may run.
@@ -207,6 +214,7 @@ async def _pack_source(recipe: Recipe, workspace: BuildWorkspace) -> _Contents:
         binary = NodeTarget(needed, libc=programs.libc_of_program(program))
     for each in entries:
         if each.name in named and stat.S_ISREG(each.status.st_mode):
+            # This finds an encoding or line ends that would make a script fail on Linux.
             problem = programs.script_problem(Path(each.source), is_executed=each.name == named[0])
             if problem:
                 workspace.report(f"warning: {each.source} {problem}")
@@ -246,6 +254,8 @@ async def _build_variants(
         raise BuildError("\n".join(failures))
     for failure in failures:
         workspace.report(failure)
+    # These are the platforms whose variants need an exact Python version. LOCAL_PYTHON, this machine's
+    # version, has been assumed for the nodes there that publish none.
     bound = {each.built_for.platform for each in variants if each.binds_python}
     guessed = [
         each
@@ -293,6 +303,7 @@ async def _build_variant(
     if contents.requirements:
         install_target = target._replace(python=target.python or packages.LOCAL_PYTHON)
         folder = await packages.install(contents.requirements, install_target, workspace)
+        # This has the names of the installed packages that contain native code, and what that code needs.
         compiled = packages.compiled_packages(folder, install_target)
         if _uses_node_files(settings):
             built_for = install_target._replace(libc=compiled.libc)
@@ -360,6 +371,7 @@ def _list_source(
             if not f"{reached}/".startswith(f"/{_APP}/"):
                 workspace.report(f"warning: /{each.name} is a link to {target}, which is not sent")
     names = {each.name.partition("/")[2] for each in entries}
+    # Without a given command, one is derived from the names of the folder's files.
     command = recipe.command or programs.command_of(source, names)
     if not command and recipe.base is None:
         raise programs.no_command_error(recipe.source)
@@ -434,6 +446,7 @@ def _config(
         **inherited,
         # Otherwise Python's output reaches `orchestra logs` only when a buffer is full.
         "Env": [f"{name}={value}" for name, value in {"PYTHONUNBUFFERED": "1", **variables}.items()],
+        # BUILT_BY marks the image as one of `orchestra push`.
         "Labels": string_map(inherited, "Labels") | {labels.BUILT_BY: labels.PUSH} | needs_labels,
     }
     if command:

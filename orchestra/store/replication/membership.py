@@ -2,7 +2,7 @@
 
 Each master (control-plane server) is one member. Raft's `Configuration` has only the ids of the voters and
 the learners. Their names and addresses are encoded in its opaque field `context`. The `plan_*` functions
-check a requested change and compute the new configuration, without I/O. The leader calls them from
+check a requested change and compute the new configuration, without I/O. The Raft leader calls them from
 `leader/reconfiguration.py`.
 """
 
@@ -43,7 +43,7 @@ Membership = tuple[MemberInfo, ...]
 
 @dataclass(frozen=True, slots=True)
 class MembershipChange:
-    """The arguments of `RaftCore.change`."""
+    """The ids and the context of a new configuration, which are passed to Raft's `change_membership`."""
 
     voters: frozenset[int]
     learners: frozenset[int]
@@ -91,7 +91,7 @@ class InvalidMember(MembershipRefused):
 
 
 class CannotLead(MembershipRefused):
-    """The chosen successor is unknown, is not a voter, or is too far behind the leader's log."""
+    """The member that is to take over the leadership is unknown, is not a voter, or lacks too much log."""
 
 
 # The errors by class name. The leader sends these names to other members, so they must not change.
@@ -157,7 +157,8 @@ def decode_membership(configuration: Configuration, *, committed: Configuration 
     """
     learners = configuration.learners
     if committed is not None:
-        # During a membership change (joint consensus), `outgoing` has the voters from before the change.
+        # During a membership change (joint consensus), `outgoing` has the voters from before the change, and
+        # `all_voters` has both the old and the new ones.
         learners |= configuration.all_voters - (committed.outgoing or committed.voters)
     infos = {member.id: member for member in pb.Membership.FromString(configuration.context).members}
     return tuple(

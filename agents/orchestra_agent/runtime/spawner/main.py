@@ -1,7 +1,7 @@
-"""The entry point of the spawner, the process that runs the node's containers (see this package's docstring).
+"""The entry point of the spawner, the parent process of all containers on a node, like containerd's shim.
 
-`runtime.launcher` builds the command line. At an upgrade, the older spawner executes this program in its own
-process, and passes on its state (see `reexec`).
+It outlives the agent, whose requests it serves on a socket. `runtime.launcher` builds the command line. At an
+upgrade, the older spawner executes this program in its own process, and passes on its state (see `reexec`).
 """
 
 # Older agents and spawners run `main` from this path, so its name and its arguments must not change.
@@ -32,10 +32,12 @@ def main(arguments: list[str]) -> int:
     #     BUILD resume STATE_FD      take over from an older version
     #     BUILD rehearse STATE_FD    only check that the state can be read
     #
-    # NODE_TAG is a random number that marks the node's processes. RUNTIME is `auto`, `host` or `namespaces`.
-    # LINGER_SECONDS is how long containers keep running without an agent. READY_FD gets "+", or "!" and an
-    # error message. P1 to P3 are the directories of Orchestra and of its Python, which containers can see.
-    # The HIDDEN directories are hidden from containers.
+    # LISTENER_FD is the socket to which the agent connects. NODE_TAG is a random number that distinguishes
+    # this node's processes and cgroups from others on the machine. RUNTIME is `namespaces` to isolate
+    # containers in Linux namespaces, `host` not to, or `auto` to do so if possible. LINGER_SECONDS is how
+    # long containers keep running without an agent. READY_FD gets "+", or "!" and an error message. P1 to P3
+    # are the directories of Orchestra and of its Python, which containers can see. The HIDDEN directories are
+    # hidden from containers.
     build, mode, *words = arguments
     # Files for a pod have to be readable by its containers' users.
     os.umask(0o022)
@@ -53,7 +55,9 @@ def main(arguments: list[str]) -> int:
         if not why_no_namespaces:
             # The spawner enters a mount namespace of its own, so that its mounts do not appear on the host.
             namespaces.enter_own()
+            # This prepares what the root file systems of all containers share.
             node_rootfs = NodeRootfs.make(directory, programs=paths[:3], hidden=paths[3:])
+        # The forker starts the containers' processes, and owns their PID namespaces and cgroups.
         forker = Forker(int(node_tag), node_rootfs, directory).open()
         spawner = Spawner(build, int(listener_fd), forker, float(linger_s))
         _prepare_process()
@@ -61,9 +65,11 @@ def main(arguments: list[str]) -> int:
         os.close(ready)
     else:
         state_fd = int(words[0])
+        # This restores the older spawner's objects. STATE_CLASSES are the classes that may occur among them.
         spawner = state.unpack(reexec.read_state(state_fd), STATE_CLASSES)
         if mode == "rehearse":
             return 0
+        # An isolated spawner has its own mount namespace, and gives namespaces to its containers.
         if spawner.is_isolated:
             # Runs the interpreter from a read-only mount, so that no container can overwrite it.
             own_program.protect(has_own_mounts=True)

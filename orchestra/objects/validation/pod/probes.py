@@ -1,7 +1,8 @@
 """Validates a container's probes and lifecycle hooks, for `containers.py`.
 
-A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
-`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+A *lenient* error, which is reported through `errors.lenient`, rejects only strict writes, such as REST
+requests; other writes get a warning. `with_kubernetes_path` returns a view of `errors` for a field whose
+errors Kubernetes reports at another path than we do. A *port reference* is a port's number or name.
 """
 
 from orchestra.objects import names
@@ -59,6 +60,7 @@ def _validate_probe(errors: FieldErrors, probe: core.Probe, path: str, *, is_rea
 
 def validate_lifecycle(errors: FieldErrors, lifecycle: core.Lifecycle, path: str, grace_seconds: int) -> None:
     """Checks the hooks and the stop signal. A sleep hook may not exceed the pod's grace period."""
+    # SIGNALS has the names of Linux's signals, such as SIGTERM.
     if lifecycle.stopSignal and lifecycle.stopSignal not in SIGNALS:
         errors.not_supported(f"{path}.stopSignal", lifecycle.stopSignal, SIGNALS)
     for name, is_set, handler in (
@@ -107,4 +109,5 @@ def _validate_http_get(errors: FieldErrors, action: core.HTTPGetAction, path: st
     for index, header in enumerate(action.httpHeaders):
         name_path = f"{path}.httpGet.httpHeaders[{index}].name"
         at_list = errors.with_kubernetes_path(name_path, f"{path}.httpGet.httpHeaders")
+        # A missing name is always an error, but a malformed one is only a lenient error.
         (at_list.lenient if header.name else at_list).check(name_path, header.name, names.header_name)
