@@ -56,12 +56,12 @@ def test_a_node_is_cut_off(name: str, deleted: str) -> None:
 @pytest.mark.parametrize(
     ("function", "name", "deleted"),
     [
-        ("controllers.stateful_sets.fence", "db", ""),
-        ("controllers.plans.nodes.safe_after_ns", "db", ""),
-        ("controllers.plans.nodes.is_pinned", "disk", ""),
-        ("controllers.pod_garbage.safe_after_ns", "db", "node"),
-        ("controllers.pod_garbage.is_pinned", "disk", "node"),
-        ("objects.kinds.pod.default_grace_seconds", "db", "pod"),
+        ("control.controllers.workloads.stateful_sets.fence", "db", ""),
+        ("control.controllers.node.plans.lifecycle.safe_after_ns", "db", ""),
+        ("control.controllers.node.plans.lifecycle.is_pinned", "disk", ""),
+        ("control.controllers.garbage_collection.pod_garbage_collector.safe_after_ns", "db", "node"),
+        ("control.controllers.garbage_collection.pod_garbage_collector.is_pinned", "disk", "node"),
+        ("objects.strategies.pod.default_grace_seconds", "db", "pod"),
     ],
 )
 def test_a_planted_bug_is_found(
