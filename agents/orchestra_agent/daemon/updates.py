@@ -142,6 +142,7 @@ class UpdateHandler:
         if stored is not None and stored is not pod:
             with_status = core.Pod(metadata=pod.metadata, spec=pod.spec, status=stored.status)
         now_ns = self._context.clock.wall_ns()
+        # This rebuilds the pod's state machine from its status, or returns None if the pod has never run.
         machine = checkpoint.machine_from_status(
             with_status, self._context.backoff, now_ns, self._unknown_exit
         )
@@ -263,6 +264,7 @@ class UpdateHandler:
         self._registry.unpack(except_uids=initial.pods)
         for worker in self._registry:
             if worker.uid not in initial.pods and not is_static(worker.pod):
+                # Until the pod has stopped, new pods that need one of its PersistentVolumes have to wait.
                 self._context.volumes.mark_pod_unlisted(worker.uid)
                 if not self._restore_grace.keep_if_serving(worker.pod, worker.network.addresses):
                     await self._stop_unlisted(worker.uid)

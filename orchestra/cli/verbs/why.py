@@ -12,7 +12,7 @@ A placement is a `SchedulingResult`. Its `asked` is the object in question, its 
 nodes (None if unknown), and its `hidden` names the kinds that the user may not list.
 
 A `ClusterReader` caches the cluster's objects for the simulation, and collects notes on what the user may not
-read. Its `stored` lists the objects of a kind.
+read. Its `stored` lists the objects of a kind, and its `may_list` is false once such a list was forbidden.
 
 An answer may suggest commands. They repeat `session.cluster_flags` (--context and --server), and need not
 name the `implicit_namespace`, which is the user's default.

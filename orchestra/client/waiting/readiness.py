@@ -43,7 +43,7 @@ ROLLOUT_SECONDS = 120.0
 async def wait_for_object(
     client: "Client", obj: ApiObject, show: Show, say: Show | None = None, *, seconds: float = 0
 ) -> None:
-    """Waits until replicas are available, a pod is ready, a Job is complete, or a Service answers.
+    """Waits until replicas are available, a pod is ready, a Job is complete, or a Service has an endpoint.
 
     `show` gets transient progress lines, and `say` gets messages that should stay on the screen.
 
@@ -122,7 +122,7 @@ def _is_job_done(job: "batch.Job | None") -> bool:
     from orchestra.client.waiting.unready import outcome_of
 
     if job is not None and jobs.true_condition(job.status, jobs.FAILED):
-        # `outcome_of` returns a message about how the Job has ended.
+        # `outcome_of` returns a text with the Job's name, and the reason and message of its Failed condition.
         raise OrchestraError(outcome_of(job))
     return job is not None and (job.spec.suspend or jobs.finished_condition(job) is not None)
 

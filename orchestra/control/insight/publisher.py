@@ -264,6 +264,7 @@ class OverviewPublisher:
     async def _poll_masters(self) -> None:
         # `members` are those of the masters' Raft group. There are none with an external etcd.
         members = self._masters.members()
+        # The empty mapping stands for the other masters' own lists of members, which are not fetched here.
         self.master_findings = list(master_findings(members, {}))
         self.masters = [
             pb.Master(

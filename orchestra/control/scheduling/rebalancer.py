@@ -97,6 +97,7 @@ class Rebalancer:
     def _workload(self, move: Move) -> Workload | None:
         metadata = move.owner.metadata
         owner = self._informers.of(kind_of(move.owner)).get(metadata.namespace, metadata.name)
+        # The index BY_CONTROLLER finds pods by the uid of their controlling owner.
         return None if owner is None else Workload(owner, self._pods.by_index(BY_CONTROLLER, metadata.uid))
 
     def _finish_last_move(self) -> bool:
@@ -162,6 +163,7 @@ class Rebalancer:
             self._recorder.record(
                 move.owner, "Normal", "Rebalanced", f"Evicted pod {metadata.name}: {move.reason}"
             )
+            # Wait until the informer shows the eviction, so that the next check does not see the old state.
             await self._pods.wait_revision(int(evicted_pod.metadata.resourceVersion))
         except ApiError as error:
             log.info("a move has failed", pod=name_of(move.pod), why=error)

@@ -1,15 +1,16 @@
 """Applies admission to a pod that does not exist yet, so that `orchestra why` can simulate its scheduling.
 
 `orchestra why` explains an object's state, or with -f predicts what applying files would do. Admission
-changes
-where a pod fits: it adds default requests, tolerations and a priority. Where possible, this module asks the
-API for a dry run. Otherwise it applies the built-in admission plugins locally. A *draft* is such a pod, built
-from a template or a manifest. The *manifests* are the objects of `why -f`, not applied yet.
+changes where a pod fits: it adds default requests, tolerations and a priority. Where possible, this module
+asks the API for a dry run. Otherwise it applies the built-in admission plugins locally. A *draft* is such a
+pod, built from a template or a manifest. The *manifests* are the objects of `why -f`, not applied yet.
 
-The `ClusterReader` lists objects with the user's permissions: `stored` returns those in the cluster, and
-`with_manifests` adds the manifests that are new. Its `note` adds a caveat to the answer. `prepare_create`
-returns an object as a create would store it: with a name and a uid, and without fields that only the server
-may set. A kind's `message` is its protobuf class.
+The `ClusterReader` lists objects through `access.client`, the user's API client: `stored` returns those in
+the cluster, and `with_manifests` adds the manifests that are new. If the user may not list a kind, `stored`
+is empty, and `may_list` is false from then on. `note` adds a caveat to the answer.
+
+`prepare_create` returns an object as a create would store it: with a name and a uid, and without fields that
+only the server may set. A kind's `message` is its protobuf class.
 """
 
 from typing import Final

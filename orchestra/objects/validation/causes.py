@@ -7,9 +7,10 @@ Programs compare the causes in an error's Status with Kubernetes', so REST clien
 A validation rule states both paths where it creates the violation (`FieldErrors.with_kubernetes_path`). The
 write path in `orchestra.store.objects` selects Kubernetes' version with `as_in_kubernetes`.
 
-A `Violation` is one validation error: the named tuple (path, message, reason). A *lenient* violation rejects
-only the writes that ask for exactly Kubernetes' behaviour, such as REST requests. For other writes, such as
-those through Orchestra's own gRPC API, it is a warning.
+A `Violation` is one validation error: the named tuple (path, message, reason). A *lenient* violation breaks a
+rule that Orchestra 0.4.0 did not enforce. It rejects a write through the Kubernetes REST API, and any
+client's write of a custom resource. A write of a built-in kind through Orchestra's own gRPC API succeeds with
+a warning.
 """
 
 from orchestra.base.errors import LenientViolation, Violation

@@ -4,8 +4,9 @@ Every validation rule takes a `FieldErrors` and the path of the field that it ch
 `spec.containers[0].image`, and adds a violation for each mistake.
 
 Some violations are *lenient*: they break a rule of Kubernetes that Orchestra 0.4.0 did not enforce, in an
-object that 0.4.0 was able to run. A *strict* write, such as a request to the REST API, is rejected for them.
-Other writes only get a warning, so that existing manifests keep working.
+object that 0.4.0 was able to run. They reject a write that comes through the Kubernetes REST API, and any
+client's write of a custom resource. A write of a built-in kind through Orchestra's own gRPC API succeeds with
+a warning, so that existing manifests keep working.
 """
 
 import json

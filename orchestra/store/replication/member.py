@@ -308,7 +308,10 @@ class Member:
         )
 
     def active_member_ids(self) -> Sequence[int] | None:
-        """On the leader, returns its own id and those of its healthy followers. Elsewhere it returns None."""
+        """On the leader, returns its own id and those of its healthy followers. Elsewhere it returns None.
+
+        A follower is healthy if the leader has recently heard from it, and its disk accepts writes.
+        """
         if self._role_tracker.housekeeping is None:
             return None
         return (self._id, *(each.node for each in self.core.progress() if each.is_healthy))
@@ -359,7 +362,10 @@ class Member:
     # Requests to the leader.
 
     async def propose_once(self, command: bytes) -> CommandResult:
-        """Proposes a command in this leader's current term, and never again in a later one."""
+        """Proposes a command in this leader's current term, and never again in a later one.
+
+        `MemberElection` uses it to write the key that names this master as the leader in this term.
+        """
         return await self._requests.propose_once(command)
 
     async def lease_remaining(self, lease: int) -> int:

@@ -45,7 +45,8 @@ class Registration:
         self.sessions = 0
         # Another agent has registered under this node's name. That agent may be dead.
         self.taken = False
-        # That other agent is certainly alive, so the name belongs to it.
+        # That other agent is certainly alive, so the name belongs to it. This agent then stops its own pods,
+        # except for static pods.
         self.displaced = False
         # The duration of a lease.
         self.lease_ns = 0

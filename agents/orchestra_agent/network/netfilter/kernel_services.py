@@ -320,7 +320,8 @@ class KernelServices:
         if service is None:
             return {}
         slices = self._catalog.slices(owner)
-        # True while the Services come from this node's disk, and no master has confirmed them.
+        # True while the Services come from this node's disk, and no master has confirmed them. Readiness may
+        # then be out of date, so a port without ready endpoints uses the unready ones.
         offline = self._catalog.offline
         return frontends_of(
             service, slices, layout, offline=offline, unreachable_nodes=self.unreachable_nodes
@@ -376,5 +377,5 @@ def has_tables(layout: NetworkLayout) -> bool:
 
     Raises: OSError.
     """
-    # Every table has the chain `look_up` (see base_rules.py).
+    # There is a table for each of the node's IP families, and each has the chain `look_up` (base_rules.py).
     return all(nftables.has_rules(each.version, layout.names.table, "look_up") for each in layout.families)

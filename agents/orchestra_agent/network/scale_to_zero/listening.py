@@ -1,8 +1,9 @@
 """Waits until a pod that was just scaled up from zero listens on its port.
 
 While a Service has no pods, the node holds its clients' connections and waits for a pod to start. A pod
-without a readiness probe is ready before it listens, and would refuse these connections. So
-`packet_holder.py` and `held_connections.py` probe it with connections of their own first.
+without a readiness probe is ready before it listens, and would refuse these connections. So the modules that
+hold them (`packet_holder.py` and `held_connections.py`) first call `until_listening`, which makes test
+connections, and pass the clients' connections on to the pod only when it has returned.
 """
 
 import asyncio

@@ -40,6 +40,7 @@ class ReviewsService:
         return await self._decision(CALLER.get().user, request)
 
     async def ReviewAccess(self, request: pb.ReviewAccessRequest, context: Context) -> pb.CanIResponse:
+        # The user has only the groups that the request names.
         user = reviewed_user(request.user.name, request.user.groups)
         action = request.action
         if not action.verb or bool(action.resource) == bool(action.path):
@@ -71,6 +72,7 @@ class ReviewsService:
                 names=rule.resourceNames,
                 paths=rule.nonResourceURLs,
             )
+        # `page_of` returns the page that the request asks for, and the token of the next page or "".
         rules, token = page_of(response.rules, request)
         return pb.RulesResponse(rules=rules, continue_token=token)
 

@@ -27,6 +27,7 @@ def add_openapi(routes: Routes) -> None:
         return OpenApi(routes)
 
     async def answer(call: RestCall) -> HttpResponse | None:
+        """Returns the response, or None if it has already been streamed to the client."""
         return await documents().answer(call)
 
     for path in ("/openapi/v2", "/openapi/v3", "/openapi/v3/*"):

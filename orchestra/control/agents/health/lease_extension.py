@@ -31,8 +31,8 @@ KEY: Final = b"/orchestra/lease-extension"
 class LeaseExtension:
     """Keeps the stored extension and `Liveness.lease_extension_ns` at or above that of every valid lease.
 
-    `liveness` is the controllers' view of which nodes are alive. `lease_ms` is a lease's duration without an
-    extension.
+    `liveness` is the controllers' view of which nodes are alive. They allow for its `lease_extension_ns` when
+    they wait for a lost node's lease to expire. `lease_ms` is a lease's duration without an extension.
     """
 
     def __init__(self, objects: ObjectStore, liveness: Liveness, lease_ms: int) -> None:

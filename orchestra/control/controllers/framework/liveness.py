@@ -55,7 +55,8 @@ class Liveness:
     def __init__(self) -> None:
         # Since when agents can connect. None means not yet, and 0 means since the master's start.
         self.opened_ns: int | None = 0
-        # The last time at which a node connected that had not been connected to this leader before.
+        # The last time at which a node connected that had not been connected to this leader before. The
+        # nodes that have yet to connect then get more time, because many connecting agents delay each other.
         self.last_new_node_ns = 0
         # In a large cluster, heartbeats are sent less often, so an agent notices later that its master is
         # gone. This is that additional delay, which timeouts for an agent's return have to allow for.
@@ -64,7 +65,8 @@ class Liveness:
         # reaching a master. A large cluster adds up to this much to `ControllerSettings.node_lease_ms`,
         # because its agents need longer to reach a new leader.
         self.lease_extension_ns = 0
-        # Whether all masters had been shut down cleanly before this master became the leader.
+        # Whether all masters had been shut down cleanly before this master became the leader. The controller
+        # that copies volumes then assumes that a node which has not connected was shut down, and not crashed.
         self.after_planned_stop = False
         self._states: dict[str, NodeState] = {}
         self._subscribers: list[Callable[[str], None]] = []

@@ -96,8 +96,8 @@ class ScaleToZeroReconciler:
         self, context: ControllerContext, scale_to_zero_index: ScaleToZeroIndex, service_use: ServiceUse
     ) -> None:
         self.queue = scale_to_zero_index.queue
-        # Has an entry for each workload that has opted in, with the Services that select its pod template.
-        # Its `selected_by` returns the entries of one such Service.
+        # The index has an entry for each workload that has opted in, with the Services that select its pod
+        # template. Its `selected_by` returns the entries of one such Service.
         self._scale_to_zero_index = scale_to_zero_index
         # Receives the reports that a Service is being used.
         self._service_use = service_use
@@ -109,7 +109,8 @@ class ScaleToZeroReconciler:
         self._tracked: dict[str, _TrackedWorkload] = {}
         # The nodes that can carry connections, all of which must answer a survey.
         self._serving_nodes: set[str] = set()
-        # The serving nodes whose agents are from a release that cannot make connections wait.
+        # The serving nodes whose agents are from a release that cannot make connections wait. While there is
+        # one, no workload sleeps.
         self._old_nodes: set[str] = set()
         # Finds the Services that select a pod.
         self._service_index = ServiceSelectorIndex()
@@ -259,7 +260,10 @@ class ScaleToZeroReconciler:
         return [f"{namespace}/{name}" for name, has_cluster_ip in entry.services.items() if has_cluster_ip]
 
     def _blocking_webhooks(self, entry: ScaleToZeroEntry) -> list[str]:
-        """Returns the admission webhooks that the workload serves, and that would have to admit its wake."""
+        """Returns the admission webhooks that the workload serves, and that would have to admit its wake.
+
+        A workload with such a webhook is kept awake, since it could never be scaled up again.
+        """
         namespace = self._namespaces.get("", entry.workload.metadata.namespace)
         return sorted(
             hook.name

@@ -151,6 +151,8 @@ class StatefulSetReconciler:
         async def prepare(pod: core.Pod) -> None:
             await self._claims.create(owner, pod)
             # Marks the pod as one that must never run twice: its object stays until it has certainly stopped.
+            # If its data is on one node only, that node has to confirm the stop. Otherwise the pod also
+            # counts as stopped once its node has been unreachable for so long that it must have killed it.
             fence(pod, has_local_data=self._claims.is_tied_to_node(owner, pod))
             create.append(pod)
 

@@ -33,7 +33,8 @@ def why_unplaced(
         enforce NetworkPolicies.
     cluster: the scheduling cycle of the whole cluster. Without it, affinity and spread rules are not checked.
     """
-    # Terminating pods stand in for their replacements only while no replacement exists.
+    # Terminating pods need no room, and are left out. But if all are terminating, they are checked in place
+    # of the pods that will replace them.
     staying = [pod for pod in pods if not pod.metadata.HasField("deletionTimestamp")] or pods
     uids = {pod.metadata.uid for pod in pods}
     priority = min(map(_preempts_below, staying), default=0)
@@ -42,8 +43,8 @@ def why_unplaced(
     view.set_node(node)
     for pod in present:
         if (
-            # FINISHED holds the phases Succeeded and Failed.
             pod.metadata.uid not in uids
+            # FINISHED holds the phases Succeeded and Failed.
             and pod.status.phase not in FINISHED
             and pod.spec.priority >= priority
         ):

@@ -180,6 +180,7 @@ class WriteReview:
                 not request.subresource
                 and metadata.managedFields != with_expanded_fields(shown).metadata.managedFields
             ):
+                # This packs the webhook's managedFields. If they are invalid, it keeps the earlier ones.
                 request.packed_managed_fields = recording.pack_from_webhook(
                     metadata, request.packed_managed_fields or b""
                 )
@@ -381,7 +382,10 @@ def _set_options(
 
 @contextmanager
 def _marking_errors() -> Iterator[None]:
-    """Marks the API errors raised in the block as coming from a webhook or a policy."""
+    """Marks the API errors raised in the block as coming from a webhook or a policy.
+
+    The master's own writers use the mark, for example to retry a node's report that a webhook has rejected.
+    """
     try:
         yield
     except ApiError as error:

@@ -6,9 +6,10 @@ the three-way merge with the last-applied annotation.
 `write_options.view`, also called `form`, is the API version of the request, which may differ from the stored
 one. Its `stored` is the Kind in which the store keeps the objects.
 
-A "strict" write (`write_options.strict`) gets exactly Kubernetes' behaviour and messages; the REST API asks
-for that. Other writes come from Orchestra's gRPC API, and get Orchestra's own messages. That is independent
-of `write_options.unknown_fields`, Kubernetes' fieldValidation, which can be "Strict" too.
+A "strict" write (`write_options.strict`) gets exactly Kubernetes' behaviour and messages. All writes through
+the REST API are strict. Orchestra's own gRPC API is strict only for custom resources, and otherwise uses
+Orchestra's own messages. That is independent of `write_options.unknown_fields`, Kubernetes' fieldValidation,
+which can be "Strict" too.
 
 `to_json` converts a protobuf message to its JSON form, and `to_manifest` also adds apiVersion and kind. With
 `fill_required=False`, they leave out required fields that are unset. `large_json` is like the module `json`,

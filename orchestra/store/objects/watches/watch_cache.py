@@ -353,7 +353,7 @@ class WatchCache:
 
     def __init__(self, store: Store, decoder: ObjectDecoder) -> None:
         self.store = store
-        # Its method `of` returns the event that a filter sees for a change, or None.
+        # `events.of` returns the event that a filter sees for a change, or None.
         self.events = CachingEventFactory(decoder)
         self._feeds: dict[Kind, KindFeed] = {}
         self._catch_up_lock = asyncio.Lock()
@@ -377,6 +377,10 @@ class WatchCache:
                 self.events.clear()
 
     async def throttle(self) -> None:
-        """Lets one caller proceed in each event loop iteration, so that catching up does not starve Raft."""
+        """Lets one caller proceed in each event loop iteration.
+
+        Watchers call this while they catch up from the store. Many of them at once would otherwise delay the
+        store's Raft replication, which runs on the same event loop.
+        """
         async with self._catch_up_lock:
             await asyncio.sleep(0)

@@ -182,7 +182,7 @@ class RaftDriver:
         )
         self._forwarder = ProposalForwarder(core, self._proposals, links.send, lambda: applier.applied_term)
         self._snapshot_receiver = SnapshotReceiver(directory, log_io)
-        # It measures the latency to the other members with probes, and starts leadership transfers.
+        # The transferrer measures the latency to the other members, and starts leadership transfers.
         self.leader_transferrer = LeaderTransferrer(core, links, self.writer)
         self._trimmer = LogTrimmer(applier.machine.applied_index, settings)
         self._ticker = Ticker(settings.tick_ms / 1000, self._wakeup.wake)
@@ -462,6 +462,7 @@ class RaftDriver:
 
     def _catch_up_state(self) -> tuple[int, int]:
         """Returns the index of the last entry that all healthy followers have, and a snapshot's size."""
+        # A follower is healthy if the leader has recently heard from it, and its disk accepts writes.
         matches = [each.match for each in self.core.progress() if each.is_healthy]
         return min(matches, default=self.core.applied), self._directory.snapshot_bytes
 

@@ -10,6 +10,9 @@ A `name` is a node's name, and `daemon.owner` is the DaemonSet object. Times are
 longer and longer (a back-off). In a node's back-off state, `round` counts the waits that have begun, `held`
 counts the replacements that are waiting now, and `until_ns` is when the current wait ends.
 
+`daemon.pod_for` builds the pod for a node. `daemon.uses_surge` is whether maxSurge is set, so that a node's
+new pod starts before its old pod is deleted.
+
 A node's plan (`DaemonNodePlan`) has:
 - its actions: whether to `create` a pod, the active pods to `delete` gracefully, the finished pods to
   `remove`, the pods to `release` because the selector no longer matches them, and in `reset_ready` the pods
