@@ -56,7 +56,8 @@ class NodeReporter:
     def report(self, report: wire.PodReport) -> None:
         """Sends and stores a pod's new status."""
         parts = self._parts
-        # After a change of the node's IP address, this handler waits for containers to restart.
+        # When the node's IP address changes, this handler restarts the containers that use the old address,
+        # and waits for each restart. This call makes it check whether that wait is over.
         parts.address_change.pod_changed()
         if not self.is_stopping:
             parts.session.outbox.report(report)
@@ -88,7 +89,8 @@ class NodeReporter:
         parts = self._parts
         parts.registry.remove(uid)
         parts.allocatable.retry_resizes()
-        # This has the folder of the static pods' manifests read again, and their pods started or stopped.
+        # A static pod is defined by a manifest in a folder on the node. Now that a pod is gone, this call has
+        # that folder read again soon, so that static pods are started and stopped to match it.
         parts.static_pods.schedule_sync()
         if not self.is_stopping:
             parts.store.delete_pod(uid)

@@ -322,7 +322,9 @@ class NodeNetwork:
         async with self._layout_lock:
             before = self.pods.layout
             self.pods.domain = self.topology.cluster.domain or self.pods.domain
+            # The cluster's DNS domain, such as cluster.local.
             layout = await self._establish_layout(before)
+            # NetworkPolicies are enforced for this layout from now on. With None, they are not enforced.
             await self.policies.use(layout)
             if layout is None:
                 await self._rules.set_layout(None)
@@ -337,6 +339,7 @@ class NodeNetwork:
             self.pods.layout = layout
             self._has_inherited_pods = False
             if layout != before:
+                # The proxy needs the node's zone for the topology hints of EndpointSlices.
                 self._proxy.zone = layout.zone if layout is not None else ""
                 self._proxy.serve_only(self._needs_proxy)
         await self._listener.ranges_changed()
@@ -390,8 +393,8 @@ class NodeNetwork:
         if has_gateway and (self._has_inherited_pods or self.pods.layout is not None):
             # Pods may be using this network, so it is taken over without further checks.
             await in_thread(devices.make_gateway, layout)
-            # The kernel's rules are newer than the Services on the disk, so they stay until a master has sent
-            # the current Services.
+            # If the node's nftables tables exist, their rules are newer than the Services that the agent has
+            # saved on disk. So they stay until a master has sent the current Services.
             await self._configure_services(layout, sync=not has_tables(layout))
             return ""
         if not has_gateway:
@@ -421,7 +424,8 @@ class NodeNetwork:
         if sync:
             await self._rules.sync()
         if not self._rules.error:
-            # This makes the kernel track them for at least an hour, as kube-proxy does.
+            # The kernel forgets a half-closed TCP connection after a minute, and would then not translate the
+            # address of a late response. This raises that time to at least an hour, as kube-proxy does.
             devices.track_half_closed_connections()
 
     async def _remove_from_kernel(self) -> None:

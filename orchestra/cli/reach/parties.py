@@ -130,10 +130,12 @@ async def resolve_party(cluster: ReachabilityReader, argument: str, *, is_source
     namespace, _, rest = argument.partition("/")
     if argument.count("/") > 2 or "" in argument.split("/") or (rest.isdigit() and not ip_problem(namespace)):
         raise UsageError(f'invalid name "{argument}": write [NAMESPACE/][TYPE/]NAME, or a single address')
+    # In `A/B`, A is a namespace unless it is the name of a built-in kind, such as `svc` or `deployments`.
     if not rest or ("/" not in rest and kind_named(namespace)):
         namespace = ""
         rest = argument
     try:
+        # Fetches the object, and returns its kind with it. The namespace "" means the user's current one.
         _, obj = await object_named(cluster.session, rest, namespace)
     except NotFound:
         if "." not in argument or "/" in argument:

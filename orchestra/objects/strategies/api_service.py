@@ -21,8 +21,11 @@ APIService = apiregistration.APIService
 class ApiServiceStrategy(Strategy[APIService]):
     """The strategy for APIServices."""
 
+    # These two apply to writes through the REST API, and not to those through Orchestra's own gRPC API. An
+    # update must have a resourceVersion, and a write of the status changes no labels or other metadata.
     update_requires_resource_version = True
     metadata_writable_via_status = ()
+    # The generic check only requires the name to fit into a URL path. `validate` checks the rest.
     name_syntax = "path_segment"
     has_generation = False
     columns = ("NAME", "SERVICE", "AVAILABLE", "AGE")

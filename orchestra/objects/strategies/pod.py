@@ -3,9 +3,10 @@
 A Pod is a group of containers that run together on one node. The base class in `strategy.py` documents each
 attribute and hook of a strategy.
 
-A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
-a warning, because Orchestra 0.4.0 accepted such objects. `errors.with_kubernetes_*` records the field path or
-reason that Kubernetes reports, where ours differs. FINISHED has the pod phases Succeeded and Failed.
+A violation that is added to `errors.lenient` rejects only writes through the REST API. Writes through
+Orchestra's own gRPC API just get a warning, because version 0.4.0 accepted such objects, and existing
+programs must keep working. `errors.with_kubernetes_*` records the field path or reason that Kubernetes
+reports, where ours differs. FINISHED has the pod phases Succeeded and Failed.
 """
 
 from collections.abc import Iterable, Sequence
@@ -87,7 +88,7 @@ class PodStrategy(Strategy[core.Pod]):
     other modules.
     """
 
-    # A name that is not a DNS label causes a warning, because the name is used in these places.
+    # A name that is not a DNS label causes a warning, whose text says that the name is used in this place.
     name_is_used_in = "the Pod's hostname"
     metadata_writable_via_status = ("labels", "annotations", "finalizers")
     subresources = SUBRESOURCES
@@ -159,7 +160,8 @@ class PodStrategy(Strategy[core.Pod]):
         grace = (
             options.gracePeriodSeconds
             if options.HasField("gracePeriodSeconds")
-            # This is terminationGracePeriodSeconds, but at least 1 for a pod that must never run twice.
+            # This is terminationGracePeriodSeconds, but at least 1 for a pod that must never run twice, such
+            # as a StatefulSet's. With 0, its object would be removed before its node has stopped it.
             else default_grace_seconds(obj)
         )
         # Kubernetes treats a negative grace period as one second.

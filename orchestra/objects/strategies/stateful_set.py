@@ -101,7 +101,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
     def set_defaults(self, obj: apps.StatefulSet) -> None:
         spec = obj.spec
         update = obj.spec.updateStrategy
-        # `set_if_absent` sets a field that is absent, and `default_text` one that is absent or empty.
+        # `set_if_absent` sets a field that is absent, and `set_if_empty` one that is absent or empty.
         set_if_absent(spec, "replicas", 1)
         set_if_absent(spec, "revisionHistoryLimit", 10)
         set_if_empty(spec, "podManagementPolicy", "OrderedReady")

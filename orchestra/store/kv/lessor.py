@@ -42,7 +42,10 @@ class Lessor:
         rng: random.Random | None = None,
         grace_ns: int = 0,
     ) -> None:
-        """Starts the deadlines of the leases that exist already, each with `grace_ns` of extra time."""
+        """Starts the deadlines of the leases that exist already, each with `grace_ns` of extra time.
+
+        That time covers renewals that the previous leader has accepted just after losing its leadership.
+        """
         self._rng = rng
         self._machine = machine
         self._clock = clock

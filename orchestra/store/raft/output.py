@@ -9,7 +9,10 @@ Section numbers refer to Ongaro's Raft thesis.
     node               this member's id
     is_alone           whether the cluster has only this member
     is_vote_unsaved    whether the term or the vote is not durable yet
+    saved_hard_state   the term, vote and commit index that are on this member's disk
     log.durable        the index of the last entry on this member's disk
+    term_start_index   the index of the empty entry with which this leader began its term
+    uncommitted_bytes  the size of the leader's entries after the commit index
     unwritten_bytes    the size of the entries that were appended since the last Ready
     reads.answers      the read indexes that the driver's linearizable reads have to wait for
     chunks             received parts of a snapshot that have to be written

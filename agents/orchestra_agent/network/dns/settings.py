@@ -29,7 +29,8 @@ class DnsServerSettings(NamedTuple):
     lookup_s: float = 4.0
     # How long a client waits for a resolver before it gets an expired answer from the cache (RFC 8767).
     stale_after_s: float = 1.8
-    # How long a client waits once all resolvers have been found not to reply at all.
+    # How long a client waits once all resolvers have been found not to reply at all. It then gets an expired
+    # answer from the cache, or SERVFAIL.
     silent_wait_s: float = 0.2
     # How long an encoded reply is reused if its TTLs count down, or if its records are in random order.
     reuse_s: float = 1.0

@@ -16,7 +16,11 @@ from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 
 def report_of(assignment: PortAssignment, refused: Mapping[str, str]) -> routes.ProxyReport:
-    """Returns a working proxy's report. `refused` says why it left out routing rules or TLS certificates."""
+    """Returns a working proxy's report.
+
+    `refused` says why the proxy has left out routing rules or TLS certificates. Its keys are the rules'
+    objects, as KIND/NAMESPACE/NAME, and the certificates' names.
+    """
     ports = {front: addresses[0][1] for front, addresses in assignment.listening.items()}
     return routes.ProxyReport(ports=ports, unserved_fronts=assignment.unserved, refused=refused)
 

@@ -200,7 +200,7 @@ class _HeldRequest:
         # For an unknown backend key HAProxy answers 503, in the request's own protocol.
         self._release_side.transport.write(_header(self._key if passes else "none"))
         self._release_side.join(self.accepted_side)
-        # `gate.hold` has paused reading.
+        # `gate.hold` has paused reading from this connection, and `read_again` resumes it.
         self.accepted_side.read_again()
         self.accepted_side.join(self._release_side)
 

@@ -86,7 +86,8 @@ class Aggregator:
             service = await self._objects.get(API_SERVICE, "", name)
         except NotFound:
             return None
-        # An aggregated API is proxied, except that the masters stand in for an unavailable metrics server.
+        # An aggregated API is proxied. The exception is metrics.k8s.io, which the masters serve themselves
+        # while its server is unavailable.
         return service if is_proxied(service) else None
 
     def route(
@@ -131,6 +132,7 @@ class Aggregator:
         """
         if not is_available(service):
             raise Unavailable(f"service unavailable: {why_unavailable(service)}")
+        # The module is imported in a thread, so that loading it does not block the event loop.
         proxy = await import_in_thread("orchestra.api.rest.aggregation.proxy")
         try:
             await proxy.forward(call, await self._outbound.pools(), service, is_stream=is_stream)

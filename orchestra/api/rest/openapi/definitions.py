@@ -257,6 +257,7 @@ class Definitions:
         extra_keys = _without_empty(
             ("description", field_doc(resource, schema.name, field.name)), *_merge_extensions(field)
         )
+        # `field.atomic` means that in server-side apply one manager owns the whole message, map or list item.
         atomic = {"x-kubernetes-map-type": "atomic"} if field.atomic else {}
         if field.is_list:
             return {**extra_keys, "type": "array", "items": self._extend(value, atomic)}

@@ -172,6 +172,7 @@ class AdapterPoller:
         )
         if response.status != 200:
             raise Unavailable(failure_message(response).encode(errors="replace").decode())
+        # This calls `_parse_items` with the response's body, in a thread if the body is large.
         items = await parse_response(response, _parse_items)
         if not items:
             raise Unavailable(f"no metrics returned from {api} metrics API")

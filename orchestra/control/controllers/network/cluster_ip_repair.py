@@ -2,7 +2,8 @@
 
 An IPAddress object is the *record* that a cluster IP is allocated, and its parentRef names the Service that
 *holds* the address. Normally the write of a Service also writes its records. They become inconsistent when a
-master of Orchestra 0.3.0 writes or deletes a Service, or when a user deletes an IPAddress.
+user deletes an IPAddress, or when a master that still runs Orchestra 0.3.0 writes or deletes a Service,
+because that release does not update the records.
 """
 
 from orchestra.aio.workqueue import WorkQueue
@@ -53,6 +54,7 @@ class ClusterIpsReconciler:
         self._services.subscribe(lambda old, new: self.queue.add(key_of(latest(old, new))))
         self._records.subscribe(self._record_changed)
         self._cidrs.subscribe(self._ranges_changed)
+        # `reconcile` is called only once these caches are synced.
         self.informers = (self._services, self._records, self._cidrs)
 
     def all_keys(self) -> list[Key]:
@@ -73,6 +75,7 @@ class ClusterIpsReconciler:
         """Allocates the cluster IPs that the Service lacks, and frees the records that it does not use."""
         service = self._services.get(*key)
         records = self._records.by_index(_BY_HOLDER, "/".join(key))
+        # The Service's cluster IPs, spelled like the names of their records.
         ips_before = addresses_of(service)
         is_consistent = set(ips_before) == {record.metadata.name for record in records}
         # A complete Service has its IP families set, and a cluster IP for each family if it needs any.

@@ -53,7 +53,8 @@ LEASE_SHARING_SECONDS = 300
 # one step, which must stay short.
 EVENTS_MAX = 1000
 
-# All masters compete for a quota, and each conflict means that another write succeeded.
+# How often a write that is charged to a ResourceQuota is tried. The number is high because all masters update
+# the same quota object, and each conflict means that another write has succeeded.
 TRIES_UNDER_QUOTA: Final = 64
 
 
@@ -256,6 +257,8 @@ class Committer:
                 self.pipeline.end(pending_write, succeeded=succeeded)
         if not commit.succeeded:
             if _revision(commit.current_kvs[0]) == _revision(kv):
+                # The object is unchanged, so another comparison has failed. This raises Invalid if the user
+                # has asked for a specific port or address that is taken, because a retry cannot help then.
                 reservations.raise_if_taken(commit.current_kvs[1:])
             return WriteConflict(commit.current_kvs[0])
         if request.removes:

@@ -153,8 +153,9 @@ def _configuration(state: ProxyState, version: Version) -> Iterator[str]:
         yield from _frontend(front, frontend, steps[front])
         yield from _newest_worker_backends(front)
     yield from _released_frontend()
-    # A slot is a backend that is in use. Spares are unused backends, which are kept ready for new routes
-    # because a running HAProxy cannot add any.
+    # A slot is a backend that is in use: its name, its lines without the servers, and its enabled and
+    # disabled servers. Spares are unused backends, which are kept ready for new routes because a running
+    # HAProxy cannot add any.
     for name, rules, enabled, disabled in state.slots.values():
         yield f"backend {name}\n{rules}"
         for server, arguments in enabled.items():

@@ -92,7 +92,8 @@ def write(path: str) -> str:
 def start(path: str, fallback: Callable[[], None]) -> int:
     """Starts the program at `path` as a child of this process, and returns its pid. Raises: OSError.
 
-    If the path is "", because there is no program for this machine, a forked child calls `fallback`.
+    If the path is "", because there is no program for this machine, a forked child calls `fallback`. That
+    function must take the program's place as an idle PID 1, for example by executing `sleep`.
     """
     if path:
         # A container could write to any descriptor that the pause process has open.

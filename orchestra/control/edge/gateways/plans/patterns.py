@@ -40,6 +40,7 @@ def compile_ahead(route: custom.CustomObject) -> None:
     with suppress(_TooManyInstructions):
         for pattern in _patterns(content_of(route).get("spec")):
             with suppress(PatternError):
+                # The callback is told the cost of compiling, in instructions, and stops it by raising.
                 compile_pattern(pattern, count_instructions)
 
 

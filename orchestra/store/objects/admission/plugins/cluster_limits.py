@@ -108,7 +108,8 @@ class ClusterLimits(Plugin):
         changed = await self._store.range(_range_of(kind, after=revision))
         counts = dict(known)
         for kv in changed.kvs:
-            # Yield to the event loop if long responses have used up their time in this iteration.
+            # Decoding many objects would block the event loop, so this pauses once a time budget is spent.
+            # `for_response` selects the budget of long API calls, which do not queue behind controllers.
             await yield_if_due(for_response=True)
             try:
                 counts[kv.key] = count(self._decoder.decode(kind, kv))
