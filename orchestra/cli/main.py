@@ -3,7 +3,8 @@
 The verb is the first positional argument, such as `get`. `entry.py` calls `main`, and tests and scripts call
 `run`. In the help texts, a "master" is a control plane server, and an "agent" is the equivalent of a kubelet.
 
-Exit codes: 0 success, 1 the request failed, 2 wrong usage, 130 interrupted.
+Exit codes: 0 success, 1 the request failed, 2 wrong usage, 130 interrupted, 141 the reader of the output has
+exited (PIPE_CLOSED), 143 ended by SIGTERM or SIGHUP (TERMINATED).
 """
 
 import importlib

@@ -44,8 +44,9 @@ class LocalImageRecord:
         self.names: dict[str, int] = dict(usage["names"]) if usage else {}
         # The time of the last use, in nanoseconds since the Unix epoch.
         self.used_ns = int(usage["used_ns"]) if usage else 0
-        # The digests of the pull secrets that the registry has accepted for this image, newest first. The
-        # entry "" means that the image was pulled without a pod's secret, so every pod may use it.
+        # The digests (hashes of the content) of the pull secrets that the registry has accepted for this
+        # image, newest first. The entry "" means that the image was pulled without a pod's secret, so every
+        # pod may use it.
         self.secrets: list[str] = list(usage["secrets"]) if usage else []
 
     def add_accepted_secret(self, secret: str) -> None:

@@ -136,8 +136,8 @@ class BackupsService:
                             yield output
                 return
             except ApiError:
-                # A retry can succeed only if the agent is connected, or is missing because the leader
-                # changes.
+                # A retry can succeed only if the agent is connected, or if its node is Ready and the agent
+                # has yet to reconnect after a change of leader (`is_awaiting_new_leader`).
                 if has_begun or not tries_left or not (hub.session(node) or hub.is_awaiting_new_leader(node)):
                     raise
             await asyncio.sleep(_RETRY_SECONDS)
@@ -169,7 +169,10 @@ class BackupsService:
     async def PutVolume(
         self, requests: AsyncIterator[bytes], context: Context
     ) -> AsyncGenerator[pb.PutVolumeResponse | bytes, None]:
-        """Fills an empty snapshot of a volume from a backup. The first message names the snapshot."""
+        """Fills an empty snapshot of a volume from a backup, so that the volume can be restored from it.
+
+        The first message names the snapshot. The call answers once, at the end, with an empty message.
+        """
         if self._agents.hub is None:
             answers = self._forwarding.bidirectional(f"/{BACKUPS.full_name}/PutVolume", requests, context)
             async with aclosing(answers):

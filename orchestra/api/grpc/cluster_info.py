@@ -42,8 +42,9 @@ class MasterInfo:
     """What a master reports about itself in its status and its metrics."""
 
     name: str
-    # When the master started, in Unix time.
+    # When the master started, in seconds since the Unix epoch.
     started_seconds: int = 0
+    # Returns how many bytes this master's store has written to disk since it was opened, or 0 with etcd.
     disk_bytes_written: Callable[[], int] = field(default=lambda: 0)
     # Returns the state of this process's supervised background tasks, which are called actors.
     actors: Callable[[], Sequence[ActorStatus]] = field(default=lambda: ())
@@ -141,8 +142,8 @@ class ClusterService:
     async def HomeRoot(self, request: api.HomeRootRequest, context: Context) -> api.HomeRootResponse:
         """Returns the root certificate of the CA that signs Ingress certificates for private host names."""
         authority = await import_in_thread("orchestra.control.edge.certificates.ca_secrets")
-        # `guarded(())` reads or creates the CA's Secret with the master's own rights. The caller gets only
-        # the public certificate.
+        # `home_authority` reads or creates the CA's Secret. `guarded(())` gives it a store that skips the
+        # admission checks of the caller, who gets only the public certificate.
         return api.HomeRootResponse(
             certificate=(await authority.home_authority(self._objects.guarded(()))).root
         )

@@ -62,6 +62,7 @@ def _make_handler(verb_name: str, unschedulable: bool) -> Callable[[Session], Co
 
 
 def _make_command(verb_name: str, unschedulable: bool) -> Command:
+    # The arguments are the name, the summary, the usage line, the flags, an example, and the handler.
     return Command(
         verb_name,
         f"Mark nodes as {'un' if unschedulable else ''}schedulable. Pods that already run on them stay.",
@@ -72,4 +73,5 @@ def _make_command(verb_name: str, unschedulable: bool) -> Command:
     )
 
 
+# `main.py` looks the commands up under this name.
 COMMANDS = (_make_command("cordon", unschedulable=True), _make_command("uncordon", unschedulable=False))

@@ -109,6 +109,7 @@ async def _create_node_debug_pod(session: Session, node: str) -> tuple[core.Pod,
     return await session.client.create(pod), name
 
 
+# `main.py` looks the commands up under this name.
 COMMANDS = (
     Command(
         "debug",

@@ -62,7 +62,8 @@ async def summary(connection: Connection, namespace: str, problems: int, timeout
                 raise error from None
             connection.fail_over(endpoint)
             # The next attempt goes to the next API server. `sent` is false if the request has certainly not
-            # been processed, and `answered` tells `attempts` that a server was reached.
+            # been processed. Once one of several servers has been reached (`answered`), the retries go on
+            # for long enough that the servers can elect a new leader.
             if not await attempts.wait_for_retry(answered=failure.sent):
                 raise error from None
         else:

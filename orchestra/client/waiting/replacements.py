@@ -22,7 +22,7 @@ UNANSWERED_MAX: Final = 3
 
 
 class WorkloadReader:
-    """Reads one controller and its pods."""
+    """Reads one controller and its pods. `owner` identifies the controller, and `kind` is its kind."""
 
     def __init__(self, client: Client, kind: Kind[Any], owner: PodOwner) -> None:
         self._client = client
@@ -66,6 +66,7 @@ class WorkloadReader:
     async def _wait_for_pod_change(self) -> None:
         """Waits until a pod has changed since the last `read`, but for at most _OWNER_POLL_SECONDS."""
         watch = self._client.watch(POD, self._owner.namespace, labels=self._labels, revision=self._revision)
+        # Expired means that the revision is too old to watch from. The caller then lists the pods again.
         with contextlib.suppress(TimeoutError, Expired):
             async with asyncio.timeout(_OWNER_POLL_SECONDS), watch:
                 async for event in watch:

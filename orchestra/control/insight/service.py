@@ -3,8 +3,8 @@
 The service answers the web dashboard and the diagnostic commands `orchestra why` and `orchestra doctor`. It
 gives an overview of the cluster's health, explanations of problems, and the history. An explanation consists
 of "steps" (`pb.Step`), each of which is one finding. The history has "samples" of resource usage, and "marks"
-for things that have happened. `orchestra/api/requests/insight.py` receives the calls on every master, and
-forwards them here. The context variable CALLER holds the authenticated user of the current call.
+for events such as a rollout or a lost node. `orchestra/api/requests/insight.py` receives the calls on every
+master, and forwards them here. The context variable CALLER holds the authenticated user of the current call.
 """
 
 import asyncio
@@ -85,7 +85,10 @@ class InsightLeader:
         return overview(self.publisher, request)
 
     async def query_history(self, request: pb.HistoryRequest, now_seconds: float) -> pb.HistoryResponse:
-        """Returns the samples and marks that the current caller may see. Raises: ApiError."""
+        """Returns the samples and marks that the current caller may see.
+
+        `now_seconds` is the current Unix time. Raises: ApiError.
+        """
         return await query_history(self._history, self._objects, request, now_seconds)
 
     async def why(self, ref: pb.Ref) -> pb.Explanation:

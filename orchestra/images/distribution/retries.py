@@ -21,7 +21,10 @@ _PAUSES_MAX_S: Final = 60.0
 
 
 def retry_after_seconds(headers: Mapping[str, str], now_s: float) -> float | None:
-    """Returns the seconds of a response's Retry-After header, or None if it is missing or invalid."""
+    """Returns the seconds of a response's Retry-After header, or None if it is missing or invalid.
+
+    `now_s` is the current Unix time, which is used if the response has no valid Date header.
+    """
     text = headers.get("Retry-After", "").strip()
     if re.fullmatch(r"[0-9]{1,15}(\.[0-9]+)?", text):
         return float(text)

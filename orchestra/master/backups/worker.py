@@ -31,8 +31,8 @@ async def run_job(job: BackupJob) -> BackupOutcome:
     """
     async with open_destination(job.location, create=True) as destination:
         stored = plan.backups_among(await destination.sizes())
-        # `job.backup` describes the new backup in `job.file`, and `job.due` is the time it is scheduled for.
-        # An interrupted attempt may already have stored a backup for that time.
+        # `job.backup` describes the new backup in `job.file`, and `job.due` is the Unix time for which it is
+        # scheduled. An interrupted attempt may already have stored a backup for that time.
         backup = plan.stored_for(job.due, job.backup, stored)
         if backup is None:
             backup = job.backup
@@ -45,6 +45,7 @@ async def run_job(job: BackupJob) -> BackupOutcome:
             backup, f"objects do not decrypt ({len(undecryptable)}): {', '.join(undecryptable[:5])}"
         )
     contents = contents_of(job.file)
+    # `problems` has a message for each image or volume that belongs in the backup, but could not be read.
     if problems := contents.problems:
         # Delete nothing: an older backup may be the last that has the missing image or volume.
         return BackupOutcome(backup, f"this one lacks {'; '.join(problems[:5])}")

@@ -33,6 +33,7 @@ def addresses_of(service: core.Service | None) -> list[str]:
         return []
     by_family: dict[str, str] = {}
     for text in dict.fromkeys((service.spec.clusterIP, *service.spec.clusterIPs)):
+        # `ip_problem` returns an error message, or None for a valid address.
         if text and not ip_problem(text):
             by_family.setdefault(family_of(text), str(ip_address(text)))
     return list(by_family.values())
@@ -86,6 +87,7 @@ def why_address_forbidden(service: core.Service, address: str, ranges: ClusterRa
     for block in ranges.pods:
         if single[0] in block:
             return f"it is in the pod range {block}"
+    # `api_address` is the first usable address of the cluster's first service range.
     if (
         single[0] == ranges.api_address
         and (service.metadata.namespace, service.metadata.name) != KUBERNETES_SERVICE_KEY

@@ -48,7 +48,7 @@ ENTRIES_MAX: Final = 1000
 
 # The format version and MARK.
 _END: Final = bytes((1, MARK))
-# The header of each entry: its time, and the length of its piece.
+# The header of each entry: its time in seconds since the Unix epoch, and the length of its piece.
 _HEAD: Final = struct.Struct("<qI")
 _LENGTH: Final = struct.Struct("<I")
 _TRAILER_BYTES: Final = _LENGTH.size + len(_END)

@@ -3,7 +3,8 @@
 A DaemonSet keeps one pod running on each node that its template allows. The base class in `strategy.py`
 documents each attribute and hook of a strategy.
 
-`errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
+`errors.with_kubernetes_path` adds the field path that Kubernetes reports for an error. REST clients get that
+path. Orchestra's command line gets ours, which leads to the offending line of a manifest.
 """
 
 from collections.abc import Iterator, Sequence
@@ -178,6 +179,7 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
         out.line(f"Number of Nodes Scheduled with Up-to-date Pods: {status.updatedNumberScheduled}")
         out.line(f"Number of Nodes Scheduled with Available Pods: {status.numberAvailable}")
         out.line(f"Number of Nodes Misscheduled: {status.numberMisscheduled}")
+        # This writes the line "Pods Status", which counts the DaemonSet's pods by phase.
         describe_pods(out, obj.metadata.uid, related)
         describe_template(out, obj.spec.template)
         out.conditions((each.type, each.status, each.reason) for each in status.conditions)
@@ -237,4 +239,5 @@ def _validate_rolling_update(errors: FieldErrors, obj: apps.DaemonSet) -> None:
         )
 
 
+# The API server imports a kind's module when it is first needed, and reads this name.
 STRATEGY = DaemonSetStrategy()

@@ -35,6 +35,7 @@ class IngressClassStrategy(Strategy[networking.IngressClass]):
         if len(obj.spec.controller) > _CONTROLLER_LENGTH_MAX:
             errors.too_long("spec.controller", _CONTROLLER_LENGTH_MAX)
         # This reports an empty value as missing, and checks any other value with the function that is passed.
+        # Here, it must be a domain followed by a path, such as example.com/ingress.
         errors.check_required("spec.controller", obj.spec.controller, domain_path_problem)
         if not obj.spec.HasField("parameters"):
             return
@@ -61,6 +62,7 @@ class IngressClassStrategy(Strategy[networking.IngressClass]):
         return [obj.metadata.name, obj.spec.controller, parameters, age(obj.metadata, now_ns)]
 
     def describe(self, out: Description, obj: networking.IngressClass, related: Sequence[ApiObject]) -> None:
+        """Writes the text of the `describe` command. An IngressClass asks for no `related` objects."""
         out.metadata(obj.metadata)
         out.field("Controller", obj.spec.controller)
         if obj.spec.HasField("parameters"):
@@ -72,4 +74,5 @@ class IngressClassStrategy(Strategy[networking.IngressClass]):
             out.field("Name", reference.name, level=1)
 
 
+# The API server imports a kind's module when it is first needed, and reads this name.
 STRATEGY = IngressClassStrategy()

@@ -60,7 +60,8 @@ class PolicyStrategy(Strategy[Policy]):
     """The strategy for ValidatingAdmissionPolicies."""
 
     update_requires_resource_version = True
-    # A write of the `status` subresource through the REST API updates no field of the metadata.
+    # A write of the `status` subresource updates no field of the metadata. This setting applies to
+    # Kubernetes' REST API, and not to Orchestra's own gRPC API or its controllers.
     metadata_writable_via_status = ()
     columns = ("NAME", "VALIDATIONS", "PARAMKIND", "AGE")
     docs = ADMISSION_DOCS
@@ -72,6 +73,7 @@ class PolicyStrategy(Strategy[Policy]):
 
     def validate(self, errors: FieldErrors, obj: Policy) -> None:
         spec = obj.spec
+        # If `spec.failurePolicy` is set, it must be one of these values.
         errors.one_of_if_set("spec", spec, "failurePolicy", webhooks.FAILURE_POLICIES)
         if spec.HasField("paramKind"):
             errors.check_required(

@@ -10,9 +10,10 @@ A *pull* takes these steps:
 
 1. The agent sends `pull` (the image name), `masters` and `tls_files` (how to reach the masters' built-in
    registry, which is asked first for a name without a host), `registries` (the path of the file with
-   mirrors), `secrets` (pull secrets by digest), `known` (the id of the local image of that name), and two
-   flags. `only_masters` forbids other registries. `only_folders` also accepts only a *pushed folder*: an
-   image of `orchestra push` without a base image, which runs on the node's own files.
+   mirrors), `secrets` (the content of each pull secret, by its hash, called its digest), `known` (the id of
+   the local image of that name), and two flags. `only_masters` forbids other registries. `only_folders` also
+   forbids them, and accepts only a *pushed folder*: an image of `orchestra push` without a base image, which
+   runs on the node's own files.
 2. The puller resolves the name, and replies with the image's `id` and its `parts`: the names of its files
    and folders in the store. If the flags leave no image, there is no `id`; `unanswered` then has the error if
    the masters could not be asked.

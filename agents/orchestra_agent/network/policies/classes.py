@@ -36,7 +36,8 @@ class AddressClasses:
 
     def __init__(self) -> None:
         self.numbers: dict[AddressClass, int] = {frozenset({ANY_PEER}): table.ANY_CLASS}
-        # The ranges that have no classes, because they would exceed OVERLAPS_MAX.
+        # The ranges that have no classes, because they would exceed OVERLAPS_MAX. A pod whose policies name
+        # such ranges is allowed no traffic in that direction.
         self.refused: frozenset[str] = frozenset()
         # How many entries of `_members` and `_pieces` have each class.
         self._reference_counts: Counter[AddressClass] = Counter()
@@ -51,6 +52,7 @@ class AddressClasses:
         self._sorted: list[tuple[int, int, int, int]] = []
         # Numbers are never reused. The table also numbers the rules' sets of ports (`ports_number`), and
         # passes both sorts of numbers in the same field of a packet. So a class must not get one of those.
+        # The upper 16 bits of such a number are the index from which `ports_number` computes it.
         self._free_numbers = (each for each in count(2) if each != table.ports_number(each >> 16))
         # Since the last `take_changes`: the classes that were created, and those that have lost a reference.
         self._created: dict[AddressClass, int] = {}

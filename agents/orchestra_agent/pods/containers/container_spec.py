@@ -202,7 +202,8 @@ def container_spec(
         os.makedirs(directory, exist_ok=True)
         if security.user is not None and os.geteuid() == 0:
             os.chown(directory, security.user, -1 if security.group is None else security.group)
-        # It needs a mount, because it is in the agent's data directory, which is hidden from containers.
+        # This working directory needs a mount, because it is in the agent's data directory, which is hidden
+        # from containers.
         mounts.append(VolumeMount(directory, directory, read_only=False, volume=directory))
     elif not can_mount:
         directory = _real_working_directory(directory, mounts)

@@ -93,12 +93,16 @@ class LoadBalancersReconciler:
         self._cidrs.subscribe(self._pool_changed)
 
     def all_keys(self) -> list[Key]:
-        """Returns the keys of the Services that need a pool address, and `_POOL_KEY` for a former pool."""
+        """Returns the keys to reconcile when the controller starts or the pool changes.
+
+        These are the Services that need a pool address, and `_POOL_KEY` if there is a former pool.
+        """
         keys = [key_of(service) for service in self._services.list() if needs_pool_address(service)]
         return [*keys, _POOL_KEY] if self._former_spans else keys
 
     def _pool_changed(self, old: networking.ServiceCIDR | None, new: networking.ServiceCIDR | None) -> None:
         if new is not None and new.metadata.name == KUBERNETES:
+            # `ranges_of` reads the cluster's address settings, including the pool, from this ServiceCIDR.
             self._spans = parse_pool(ranges_of(new).pool)
             self._former_spans = parse_pool(new.metadata.annotations.get(FORMER_POOL, ""))
             for key in self.all_keys():

@@ -113,7 +113,7 @@ class GatewayStatusReconciler:
         self._objects = edge.context.objects
 
     def all_keys(self) -> list[ResourceRef]:
-        """Returns no keys, because the planner has queued all of them."""
+        """Returns the keys to reconcile at the start: none, because the planner has queued all of them."""
         return []
 
     async def reconcile(self, key: ResourceRef) -> ReconcileResult:
@@ -168,7 +168,8 @@ class GatewayStatusReconciler:
             await self._edge.front_services.remove(key.namespace, service_name(key.name))
         if obj is None or plan is None or obj.metadata.HasField("deletionTimestamp"):
             return DONE
-        # It is the Service, or why it was refused, or "" if the Gateway needs none.
+        # `service` is the Gateway's Service, or the message with which its write was refused, or "" if the
+        # Gateway needs none.
         service = await self._reconcile_service(plan) if plan.fronts else ""
         proxies = self._edge.proxies
         # Besides its own fronts, a Gateway may be served by `node_fronts`: the same ports on the nodes' own

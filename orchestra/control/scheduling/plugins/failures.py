@@ -19,7 +19,10 @@ class RecentFailures:
     name = "RecentFailures"
 
     def score(self, candidates: Candidates) -> NodesByValue:
-        """Returns sets of nodes by score: -100 for those with a recent failure. The others score 0."""
+        """Returns sets of nodes by score: -100 for those with a recent failure. The others score 0.
+
+        `candidates` has the pod, and the nodes that have passed the scheduler's filters for it.
+        """
         view = candidates.view
         # `shape` has the properties of the pod that is being scheduled.
         failed = view.failures.get(candidates.shape.owner)

@@ -2,8 +2,10 @@
 
 Source: Kubernetes, validateObjectFieldSelector and validateContainerResourceFieldSelector.
 
-A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
-`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+An error in `errors.lenient` is a mistake that Orchestra 0.4.0 accepted. The REST API rejects the object for
+it, as Kubernetes does. Orchestra's own gRPC API stores the object and returns a warning, so that existing
+manifests keep working. `with_kubernetes_reason` sets the reason that REST clients get for an error, where
+Kubernetes' reason differs from ours.
 """
 
 import re

@@ -5,9 +5,11 @@ a write request from the stored object. `Retrier` calls it, passes the request t
 (defaulting, admission, validation and commit; see `writes/chain.py`), and calls it again after a conflict.
 "Plugins" are admission plugins, and a "review" is admission by webhooks and admission policies.
 
-`write_options.view` is the API version of the request. If `write_options.strict` is set, the write is
-validated exactly as in Kubernetes, which adds the checks of the module `strict`. The `size` or "weight" of
-data is an estimate of the work on it, in bytes; work above OFFLOAD_THRESHOLD_BYTES runs in a thread.
+`write_options.view` is the API version of the request. `write_options.strict` is set for all REST requests,
+and for writes of custom objects through Orchestra's own gRPC API. Such a write is validated exactly as in
+Kubernetes, which adds the checks of the module `strict`. In any other write, a mistake that Orchestra 0.4.0
+accepted causes only a warning. The `size` or "weight" of data is an estimate of the work on it, in bytes;
+work above OFFLOAD_THRESHOLD_BYTES runs in a thread.
 """
 
 import asyncio

@@ -63,7 +63,8 @@ class LeaderClient:
             try:
                 return await self._renew(lease)
             except (NotLeader, NotProposed):
-                # The renewal has not taken effect, so it is safe to send it as an ordinary request.
+                # This member no longer leads, or the renewal never reached the Raft log. It has not taken
+                # effect, so it is safe to send it as an ordinary request.
                 pass
         return (await self.ask(pb.Ask(keep_alive=lease))).number
 

@@ -60,7 +60,10 @@ class MemberFiles:
         return cls(opened[0], disk, log_io, start_io("member-snapshots"))
 
     async def close(self, cleanup: Callable[[], None]) -> None:
-        """Runs `cleanup` on the log's thread, closes the directory, and ends both threads."""
+        """Runs `cleanup` on the log's thread, closes the directory, and ends both threads.
+
+        The member uses `cleanup` to remove a snapshot that it has only partly received.
+        """
         self.snapshot_io.close()
         await self.log_io.run(cleanup)
         await self.log_io.run(self.directory.close)

@@ -62,6 +62,7 @@ class WebhookReviewer(Reviewer):
         self._last_index: WebhookIndex | None = None
 
     def wants(self, attributes: Attributes) -> bool:
+        """Returns whether the rules of some webhook match the request, so that this step has to run."""
         hooks = attributes.snapshot.memoized(WebhookIndex)
         if hooks is not self._last_index:
             self._last_index = hooks
@@ -72,6 +73,7 @@ class WebhookReviewer(Reviewer):
         )
 
     async def mutate(self, attributes: Attributes, rerun_plugins: Callable[[], Awaitable[None]]) -> None:
+        """Calls the mutating webhooks. `rerun_plugins` repeats the built-in admission plugins."""
         hooks = [
             each
             for each in attributes.snapshot.memoized(WebhookIndex).candidates(attributes)
@@ -108,6 +110,7 @@ class WebhookReviewer(Reviewer):
         await attributes.check_preconditions()
         try:
             with attributes.author.waiting():
+                # This returns the webhook's JSON patch, and raises an ApiError if it denies the request.
                 operations = await self.calls.call(hook, attributes, form, round_)
             if operations:
                 has_changed = await self._patch(hook, attributes, form, operations)
@@ -131,7 +134,8 @@ class WebhookReviewer(Reviewer):
         if before is None:
             why = "attempted to modify the object, which is not supported for this operation"
             raise internal_error(f'admission webhook "{hook.name}" {why}')
-        # Whether the work may take so long that it has to run in a thread.
+        # Whether the work may take so long that it has to run in a thread. `is_large` is about the size of
+        # the request's objects.
         is_long = (
             attributes.is_large
             or exceeds_size(operations, OFFLOAD_THRESHOLD_BYTES)

@@ -1,6 +1,7 @@
 """The input (`VolumeObserved`) and the output (`CopyStep`) of the plans that copy a volume between nodes.
 
-See docs/volume-copies.md for the feature. The plans use these terms:
+The *plans* are functions without I/O that choose a controller's next step for a volume. See
+docs/volume-copies.md for the feature. The plans use these terms:
 
 - The *record* (`Copies`) is an annotation of the PersistentVolume. It lists the snapshots, the replica, the
   pending clean-up, and the current *task*: a move, a snapshot, a restore or a failover.
@@ -101,8 +102,8 @@ class Write:
         if self.node:
             volumes.set_node(volume, self.node)
         write_copies(volume, self.copies)
-        # Increment the version annotation, which orders the volume's states even across a restore of the
-        # store.
+        # Increment the volume's version annotation. Nodes save a copy of the volume, so after the store was
+        # restored from a backup, the version shows whether a node's copy is newer.
         advance(volume, new_data=self.new_data)
 
 
