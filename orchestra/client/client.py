@@ -86,7 +86,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
             warn=on_warning,
         )
         self._field_manager = field_manager
-        # The CRDs that this client has written and not yet seen served. A base class uses it.
+        # The CRDs that this client has written and not yet seen served. Calls for their kinds wait for that.
         self._definitions = {}
 
     @property

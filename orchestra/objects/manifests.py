@@ -295,7 +295,8 @@ class _Loader:
             found = validate_create(_as_created(obj), compiles=False)
         else:
             found = _check_name(obj)
-        # A lenient violation breaks a rule that earlier releases did not enforce. It is only a warning.
+        # A lenient violation breaks a rule that earlier releases did not enforce. Orchestra's gRPC API, to
+        # which the commands send the objects, accepts it with a warning, so it is only a warning here too.
         violations = [each for each in found if not each.lenient]
         for violation in violations:
             path = (*item.path, *_parse_path(violation.path))

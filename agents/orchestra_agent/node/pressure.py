@@ -150,8 +150,8 @@ def shortages(
 ) -> list[Shortage]:
     """Returns the thresholds that are met, with memory first because it is the most urgent.
 
-    `percent` scales all thresholds. With more than 100, a caller checks that there is room to spare before it
-    ends a pressure condition early.
+    `percent` scales all thresholds. With more than 100, the caller checks that there is room to spare, so
+    that it can end the condition DiskPressure without waiting for the usual transition period.
     """
     found = []
     for signal in EvictionSignal:

@@ -51,7 +51,8 @@ class Http2Connection:
 
     client: whether this side is the client, which opens the streams.
     memory: the memory budget that all connections of a server share.
-    may_stall: announces to the server that this client may be too busy to answer pings.
+    may_stall: announces, by an HTTP/2 setting of Orchestra's own, that this client may be too busy to answer
+    pings. Orchestra's servers then tolerate that.
     Each argument `now` is in seconds on a monotonic clock.
     """
 

@@ -8,7 +8,8 @@ import time
 from collections.abc import Iterable
 from typing import Final
 
-# In a `Session` call: the address of the master to which the agent has just lost its connection.
+# In a `Session` call: the address of the master to which the agent has just lost its connection. The called
+# master then waits a while for another leader to be elected, before it sends the agent back to that address.
 LOST_MASTER: Final = "orchestra-lost"
 # In a `Session` call: if the lost master is still the leader, the agent wants the call to be relayed to it.
 WANTS_RELAY: Final = "orchestra-wants-relay"

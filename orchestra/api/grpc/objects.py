@@ -125,7 +125,8 @@ class ObjectsService:
         revision = parse_resource_version(request.resource_version)
         bytes_max = OWN_CLIENT_WATCH_BYTES_MAX if _is_own_client(context) else PAGE_BYTES_MAX
         encoder = _WatchEncoder(request.allow_bookmarks, initial=revision == 0, bytes_max=bytes_max)
-        # This raises Expired if the caller may not see the changes after that revision.
+        # This raises Expired if the caller may not see the changes after that revision, because they date
+        # from before the namespace was created.
         await self.open_watches.check_start(
             representation.kind, representation.effective_namespace(request.namespace), revision
         )
@@ -247,6 +248,7 @@ class ObjectsService:
             request.deleteOptions,
             write_options=ObjectRepresentation(POD).write_options(request),
         )
+        # A caller that may not read the pod gets only its name, namespace and UID.
         pod = await redact_unless_readable(POD, pod)
         # The store keeps metadata.managedFields compressed, and `with_expanded_fields` decompresses them.
         return api.DeleteResponse(object=wrap(with_expanded_fields(pod)), removed=removed)

@@ -68,12 +68,14 @@ class SessionTable:
         if not is_successor and not old.outbox.closed and not await old.wait_until_ended(NOTICE_SECONDS):
             if len(old.competing_instances) >= COMPETING_INSTANCES_MAX:
                 old.competing_instances.clear()
+            # This records when the refused agent first asked for the name, for `is_displaced`.
             old.competing_instances.setdefault(register.instance, self._clock.monotonic_ns())
             return (
                 f'another agent named "{register.name}" is connected: give this one a name of its own '
                 "(--name), or stop the other"
             )
-        # The flag is only for a new session of the same agent process, not for a restarted agent.
+        # `is_replaced` tells the code that handles the old session's end that the agent is still running. So
+        # it is set only for a new session of the same agent process, not for a restarted agent.
         old.is_replaced = old.instance == register.instance
         old.outbox.close(Unavailable("the agent has dialled again: this session is over"))
         if not await old.wait_until_ended(REPLACE_SECONDS):

@@ -79,7 +79,10 @@ class SupervisedService(SystemService):
         self._wait_ready(exits, seconds)
 
     def _wait_ready(self, exits: int, seconds: float) -> None:
-        """Waits until the child is ready. It fails once the state's count of exits exceeds `exits`."""
+        """Waits until the child is ready. It fails once the state's count of exits exceeds `exits`.
+
+        The base class's `_start_error` builds an error that includes the last lines of the service's log.
+        """
 
         def is_ready() -> bool:
             state = self._state()

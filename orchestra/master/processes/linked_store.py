@@ -5,6 +5,8 @@ They talk over the *link* (`link.py`), a socket pair for remote procedure calls:
 `notify` does not, and `open_stream` iterates over a generator in the other process. The link sends all
 messages of one event loop iteration together, as a *frame*.
 
+The store has the operations of etcd's API, whose names and arguments it shares, such as `prev_kv`.
+
 A reader of a watch must know up to which revision it has seen all events, even if none matched. So whenever
 the revision has changed, the parent's next frame carries a trailer: the revision, and the numbers of the
 watches that have sent all their events up to it.

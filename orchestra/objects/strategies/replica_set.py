@@ -1,7 +1,8 @@
 """The API strategy for ReplicaSet: its rules for writes, and how it is printed.
 
 A ReplicaSet keeps a number of identical pods running. Most are created by Deployments. The base class in
-`strategy.py` documents each attribute and hook of a strategy.
+`strategy.py` documents each attribute and hook of a strategy, and its function `strategy_of` finds this
+module's `STRATEGY` by that name.
 """
 
 from collections.abc import Sequence

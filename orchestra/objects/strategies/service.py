@@ -1,7 +1,7 @@
 """The API strategy for Service: its rules for writes, and how it is printed.
 
 A Service is one stable address for a changing set of pods. The base class in `strategy.py` documents each
-attribute and hook of a strategy.
+attribute and hook of a strategy, and its function `strategy_of` finds this module's `STRATEGY` by that name.
 
 NODE_PORT_TYPES are NodePort and LoadBalancer. A Service `is_external` if it has one of these types, or is a
 ClusterIP Service with externalIPs. It `has_health_check` if it needs a healthCheckNodePort.

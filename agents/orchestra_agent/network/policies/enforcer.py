@@ -216,6 +216,7 @@ class Enforcer:
         return ""
 
     async def _update(self, current: TableInstaller, *, everything: bool) -> None:
+        """Writes the changes to the table. `everything` includes the groups that have not changed."""
         may_narrow = self._may_narrow
         self._has_changes = False
         self._may_narrow = False
@@ -262,7 +263,7 @@ class Enforcer:
         """Records an Event for each pod whose policies have ceased to work as they are written."""
         for entry, _ in self.pods.all_selected():
             warning = ""
-            # On a node without any pod network, the leading master records this warning instead.
+            # On a node without any pod network, the control plane records this warning instead.
             if entry.number == 0 and self._layout is not None:
                 warning = (
                     "a NetworkPolicy selects the pod, but cannot isolate it: "

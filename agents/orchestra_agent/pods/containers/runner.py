@@ -243,6 +243,7 @@ class ContainerRunner:
         # A VOLUME that the image declares can hide a part of a persistent volume's mount.
         covered = hidden_volume_warnings(self.pod, self.manifest_of(container), spec.root.image_volumes)
         warnings += [("VolumeCovered", each) for each in covered]
+        # With the setting `ignores_images`, the node uses no images on purpose, so that needs no warning.
         if (
             self.manifest_of(container).image
             and not spec.root.layers
@@ -306,6 +307,8 @@ class ContainerRunner:
                 self.manifest_of(instruction.container), instruction.run, handlers, self._send, was_paused
             )
             self._probers[instruction.container] = prober
+        # `age_ns` is the time since the run began, which counts towards initialDelaySeconds. `only_readiness`
+        # is set while a deleted pod's container is stopping, and ends the other probes.
         prober.start(
             instruction.startup_passed, instruction.age_ns, only_readiness=instruction.only_readiness
         )

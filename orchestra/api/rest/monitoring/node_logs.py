@@ -25,7 +25,8 @@ _NO_SNIFFING: Final = ("x-content-type-options", "nosniff")
 async def answer(call: RestCall, pod_streams: PodStreams) -> HttpResponse | None:
     """Answers a GET of `logs` or of a path below it. Raises: ApiError, ConnectionError.
 
-    `pod_streams` opens streams to the nodes' agents, not only for pods.
+    `pod_streams` opens streams to the nodes' agents, not only for pods. The result is a redirect, or None
+    once the content has been written to `call.request`.
     """
     request = call.request
     # The part of the URL's path after "/proxy", still percent-encoded.

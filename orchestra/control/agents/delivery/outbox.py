@@ -114,6 +114,8 @@ class Outbox:
         self._namespaces: dict[str, None] = {}
         # By namespace, or ALL_PODS: how many previews were sent since the agent's position last moved.
         self._previews_sent: dict[str, int] = {}
+        # Set when there may be something to send. After `rounds.join`, each round sets this event.
+        # `rounds.wake` sets it at once in a small cluster, and through a rate-limited queue in a large one.
         self._wake = asyncio.Event()
         # The last sequence number that was sent.
         self._sequence = 0

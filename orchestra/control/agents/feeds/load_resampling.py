@@ -138,5 +138,6 @@ class LoadResampler:
             # An answer is dropped if its agent has disconnected or reconnected since the query.
             if self._sessions.get(node) is asked[node]:
                 # The answer replaces the report that caused the resample, so it lists the same pods as risen.
+                # `PodLoads` notifies the autoscalers of such pods.
                 answer.risen[:] = request.risen.get(node, ())
                 self._loads.record_report(node, answer)

@@ -1,7 +1,9 @@
 """Validates a Job's spec and its updates, for the strategies of Jobs and CronJobs.
 
-A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning. The functions
-of `names` return an error message, or None for a valid name.
+An error that is reported through `errors.lenient` breaks a rule that Kubernetes has and Orchestra 0.4.0 did
+not. It rejects a write through the Kubernetes REST API. A write through Orchestra's own gRPC API, or by one
+of its controllers, succeeds with a warning, so that older manifests keep working. The functions of `names`
+return an error message, or None for a valid name.
 """
 
 import re

@@ -202,7 +202,7 @@ class Authenticator:
             # The signing key may be so new that this master has not received it yet.
             raise UnknownCredential(error.message) from None
         audiences = _matching_audiences(claims.audiences, wanted)
-        # `key` is the ID of the key that signed the token.
+        # `key` is the ID of the key that signed the token, which is also the ID of that key's authority.
         if claims.key not in self._keys.unretired_authority_ids:
             raise RetiredToken(
                 f"the token is from a retired authority: get a new one with "

@@ -100,8 +100,10 @@ class PodWriter(ApplyingWriter):
                 write_options=write_options,
             )
             if eviction is not requested:
+                # A mutating webhook has changed the Eviction. Its options apply, except for dryRun.
                 options = copy_of(eviction.deleteOptions)
                 options.dryRun[:] = ["All"] if dry_run else []
+        # `_evictor.request` checks the budgets, and builds the write that deletes the pod.
         request = partial(self._evictor.request, options, cause, write_options)
         written = await self._retrier.run(POD, namespace, name, request)
         return written.obj, written.removed
@@ -167,6 +169,7 @@ class PodWriter(ApplyingWriter):
             if added:
                 # This leaves out the annotations that a write of a subresource may not set.
                 strict.annotate(bound.metadata, added)
+            # `is_reviewed` keeps the webhooks and policies from being called for the write of the pod.
             return BindWrite(POD, bound, old, "binding", dry_run, write_options, is_reviewed=True)
 
         # The scheduler's bindings, which have no field manager, may start from a possibly stale local read of

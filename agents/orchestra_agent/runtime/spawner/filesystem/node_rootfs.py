@@ -119,6 +119,7 @@ class NodeRootfs(Serializable):
 
     @classmethod
     def empty(cls) -> Self:
+        # After an upgrade, the base class loads the JSON into this object.
         return cls("")
 
     @classmethod
