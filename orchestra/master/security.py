@@ -97,7 +97,8 @@ def _initial_keys(settings: MasterSettings) -> pb.MasterKeys:
     The cluster's certificate authority is created once the store works. Until then, masters that found a
     cluster together trust a temporary authority, which each derives from their shared token.
     """
-    # `awaited` lists the founding masters that do not have the keyring yet.
+    # `initial_cluster` maps the names of the masters that found the cluster together to their addresses.
+    # `awaited` lists those that do not have the keyring yet, which at first is all of them.
     keys = pb.MasterKeys(trust=pb.Trust(stage=pb.SECURE, awaited=sorted(settings.initial_cluster)))
     peers = settings.initial_cluster.values()
     if len(peers) > 1 and settings.founding_token:
@@ -131,6 +132,7 @@ async def start_access(
     gate = backend.gate
     keys = backend.gate.keys
     encrypted_store = EncryptedStore(backend.store, keys)
+    # The function selects the kinds whose field values must be kept out of the history.
     changes = ChangeRecorder(clock, lambda kind: kind is SECRET or encrypted_store.encrypts(kind))
     # Admission plugins. The first group adds taints and finalizers for controllers, and the second has the
     # plugins of API requests, such as NodeRestriction.

@@ -51,6 +51,7 @@ class EtcdClusterService:
         if existing is None:
             raise EtcdError(MEMBER_NOT_FOUND)
         addresses = _peer_addresses(request.peerURLs)
+        # The other fields stay. A member is both a learner and a voter until its promotion is committed.
         await self._backend.update_member(
             MemberInfo(
                 existing.id,

@@ -335,8 +335,8 @@ def parse_write_options(call: RestCall, options_kind: str) -> WriteOptions:
     hidden = hidden_annotations(call.request.header("user-agent"), resource.kind) if resource else ()
     return WriteOptions(
         manager=manager,
-        # Validate exactly as Kubernetes does, without the exceptions for objects that Orchestra 0.4.0
-        # accepted.
+        # Validate exactly as Kubernetes does. Without `strict`, the store tolerates some invalid objects that
+        # Orchestra 0.4.0 accepted, for the existing clients of Orchestra's own gRPC API.
         strict=True,
         unknown_fields=validation,
         warn=call.warn,

@@ -1,7 +1,7 @@
 """Implements `orchestra cluster-info`, which prints a summary of the cluster.
 
 It shows the masters (control plane servers, which are the "members" of one Raft group), how many nodes are
-ready, the size of the key-value store, and the cluster's address ranges.
+ready, the size of the key-value store, and the cluster's address ranges. An "agent" is a node's daemon.
 
 A `Session` has the options, the API client and the output of one run of a command.
 """
@@ -48,6 +48,7 @@ def master_lines(members: Sequence[api.ClusterMember]) -> list[str]:
     for member in members:
         title = f"Orchestra master {member.name or member.id}"
         address = member.api_address or "an unknown address"
+        # A member is added to the group first, and counts as `started` once its master has run.
         if not member.started:
             lines.append(f"{title} has not been started yet")
         # `reason` is a code for the member's problem, and `problem` a sentence about it. The next branch
@@ -88,7 +89,7 @@ async def _network_lines(session: Session) -> list[str]:
         ranges = ranges_of(await session.client.get(SERVICE_CIDR, "", KUBERNETES))
     except (Forbidden, NotFound):
         return []
-    # `pool` has the addresses for LoadBalancer Services, and `joined` formats a list of CIDRs.
+    # `pool` has the addresses for LoadBalancer Services.
     pool = f"; load balancers {ranges.pool}" if ranges.pool else ""
     return [
         f"Network: pods {comma_separated(ranges.pods)}; services {comma_separated(ranges.services)}{pool}; "
@@ -117,6 +118,7 @@ async def _cluster_info(session: Session) -> int:
         session.print_line(f"{service.metadata.name} is running in namespace {service.metadata.namespace}")
     # `node_status` is the STATUS column of `get nodes`, such as "Ready,SchedulingDisabled".
     ready = sum(node_status(node).startswith("Ready") for node in nodes.items)
+    # `started_seconds` is the Unix time at which the master started, and `now_ns` is the wall clock.
     uptime = human_duration(session.now_ns() // NS_PER_SECOND - status.started_seconds)
     session.print_line(
         f"Nodes: {ready} of {len(nodes.items)} ready, {status.agents_connected} agents connected"

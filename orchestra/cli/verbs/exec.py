@@ -22,7 +22,7 @@ async def _exec(session: Session) -> int:
         raise UsageError("pod, type/name must be specified")
     if not session.trailing_arguments:
         raise UsageError("you must specify at least one command for the container")
-    # For TYPE/NAME, this picks one pod of that workload or Service, which is the second result.
+    # For TYPE/NAME, this picks one pod of that workload or Service. The second result is the named object.
     pod, _ = await pod_named(session, session.arguments[0])
     container = container_named(session, pod, options.container)
     if session.blocking_reader is not None:
@@ -89,7 +89,8 @@ COMMANDS = (
         orchestra exec -i web-5d4f8-x2x9p -- sh -c 'cat > notes' < notes
         """,
         _exec,
-        # It accepts `-- COMMAND`. A "short read" is an invocation that runs on the blocking socket.
+        # `takes_command` accepts `-- COMMAND`. If the function in `is_short_read` returns True, the command
+        # runs without an event loop, and its session has a `blocking_reader`.
         takes_command=True,
         is_short_read=_can_run_without_event_loop,
     ),

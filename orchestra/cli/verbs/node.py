@@ -3,7 +3,8 @@
 The command only writes a `Reboot` record into an annotation of each Node, and then watches it. A controller
 in the leading master (control plane server) does the work, so a reboot continues after the command has ended.
 The record passes through the stages Waiting (for its turn), Draining, Rebooting and Returning (until the
-node's workloads are ready again). It ends as Done, Failed or Cancelled, which `stages.ENDED` lists.
+node's workloads are ready again). It ends as Done, Failed or Cancelled, which `stages.ENDED` lists. Its
+`since` is the Unix time at which it entered its current stage.
 """
 
 import asyncio
@@ -102,7 +103,7 @@ async def _request_reboots(session: Session, nodes: Sequence[core.Node]) -> None
     def change(reboot: Reboot | None) -> Reboot:
         if reboot is None or reboot.stage in stages.ENDED:
             reboot = Reboot(id=secrets.token_hex(4), since=session.now_ns() // NS_PER_SECOND)
-        # `automatic` marks a reboot that the masters have started by themselves.
+        # `automatic` marks a reboot that the controller has requested, if automatic reboots are enabled.
         return replace(reboot, force=reboot.force or session.options.force, automatic=False)
 
     if unable := [node for node in nodes if why_cannot_reboot(node)]:

@@ -47,6 +47,7 @@ async def problem_findings(session: Session, on_skipped: Callable[[str], None]) 
         on_skipped(f"further applications and sites (only the first {_PROBLEMS_MAX} problems are listed)")
     # The doctor has its own findings about masters, nodes and volumes, whose subjects have no namespace.
     problems = [each for each in summary.problems if each.subject.namespace]
+    # `gather` runs the requests with a limited concurrency, and returns their results.
     return await session.gather(
         _finding(session, each, is_explained=index < _EXPLAINED_MAX) for index, each in enumerate(problems)
     )

@@ -3,7 +3,8 @@
 A restored store gets a new cluster id. Each new leader (the master that runs the controllers) calls
 `last_restore_ns`, which compares the current cluster id with the id recorded under a key in the store. If
 they differ, it marks all pods as not ready until their nodes report them again. Agents (the node daemons)
-that connect shortly afterwards are notified of the restore.
+that connect shortly afterwards are notified of the restore. For a short time, they then keep the endpoints
+and pods that they had before it, so that the outdated store does not interrupt Services.
 """
 
 import asyncio

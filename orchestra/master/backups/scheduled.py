@@ -111,6 +111,7 @@ class ScheduledBackups:
         async with asyncio.timeout(self._timeout_hours * 3600):
             outcome = await self._attempt(before.series, due)
         backup = outcome.backup
+        # The version changes with the cluster's keys, which the user then has to save again.
         version = self._keys.keyring.version
         after = replace(before, taken=backup.taken, size=backup.size, keyring_version=version)
         await save_progress(store, after, guards)
@@ -157,6 +158,8 @@ class ScheduledBackups:
             # The trial restore reads the key file, which must not be older than the backup.
             await self._keys.save()
             backup = plan.Backup(taken, series, size)
+            # By `due`, the job recognizes a backup that an interrupted attempt has already stored. `location`
+            # is a local folder or an S3 bucket, and `keep` is the number of backups to keep there.
             return await run_in_child(
                 BackupJob(file, backup, due, settings.location, settings.keep, self._key_file)
             )

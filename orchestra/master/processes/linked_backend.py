@@ -88,7 +88,11 @@ class LinkedElection:
         await self._changed.wait()
 
     def consume_planned_stop(self) -> bool:
-        """Returns whether the last term won is the first after a graceful stop. See `planned_stop.py`."""
+        """Returns whether this master leads as the first one after all masters were stopped on purpose.
+
+        The control plane asks at the start of a term. If so, it does not treat absent nodes as crashed, since
+        they may have been shut down meanwhile. The parent sends the answer with each term, in `won`.
+        """
         return self._is_after_planned_stop
 
 
@@ -216,7 +220,8 @@ class LinkedBackend:
         self.gate = gate
         self.election = LinkedElection(link)
         self.members = LinkedMembers(link, lambda: self.state)
-        # Tracks whether this master can serve requests, or is cut off from the Raft leader.
+        # `contact.problem` is a message for clients while this master cannot serve requests, because it is
+        # cut off from the Raft leader or far behind it. Otherwise it is "". `update` copies the parent's.
         self.contact = GroupContact()
         self._link = link
         self.update(state)
@@ -225,7 +230,6 @@ class LinkedBackend:
         """Applies the master's current state, as sent by the parent."""
         self.state = state
         self.election.update(state.leader)
-        # The problem is the reason why the master cannot serve requests, or "".
         self.contact.set_problem(state.problem)
 
     @property
@@ -267,7 +271,10 @@ class LinkedBackend:
         await self._link.lost.wait()
 
     def set_cold(self, cold: bool) -> None:
-        """Tells the parent, which runs the election, whether the control plane's caches are still filling."""
+        """Tells the parent whether the control plane's caches are still filling ("cold").
+
+        The election, which the parent runs, then prefers other masters, which can start leading at once.
+        """
         self._link.notify("set_cold", cold)
 
     async def transfer_leadership(self) -> None:

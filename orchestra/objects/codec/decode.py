@@ -411,6 +411,7 @@ def _write_duration(message: Any, value: Any) -> None:
 
 
 def _write_strings(message: Any, value: Any) -> None:
+    """Fills a message that only wraps a list of strings in its field `items`, and whose JSON is that list."""
     if not isinstance(value, list | None) or not all(isinstance(item, str) for item in value or ()):
         raise _InvalidValue(f"expected a list of strings, got {describe_value(value)}")
     message.items.extend(value or ())

@@ -71,6 +71,7 @@ class CustomVersion(Resource, CustomVersionForm):
         # This reads and writes the fields that the scale subresource exposes, such as the replicas.
         self.scale = ScalePaths(spec.subresources.scale) if self.scalable else None
         self.replicas_path = self.scale.spec_replicas_path if self.scale else ()
+        # The paths of the fields that field selectors support besides the name and the namespace.
         self.selectable = tuple(each.jsonPath.removeprefix(".") for each in spec.selectableFields)
         # The parts of the version's spec that are needed later. The schema is kept separately.
         self.spec = apiextensions.CustomResourceDefinitionVersion(
@@ -99,6 +100,7 @@ class CustomVersion(Resource, CustomVersionForm):
 
     @property
     def is_slow_to_load(self) -> bool:
+        """Whether the schema is not compiled yet, and compiling it would block the event loop too long."""
         return len(self._schema) > _LARGE_SCHEMA_BYTES and "schema" not in vars(self)
 
     @cached_property

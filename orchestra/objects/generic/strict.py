@@ -1,9 +1,9 @@
 """Kubernetes' rules for writes that Orchestra added after its release 0.4.0, and so does not always enforce.
 
-They apply only to strict writes, which are those that come through the REST API. Writes through our gRPC API
-keep the earlier behaviour, on which existing programs rely. The object store and the REST API call these
-functions; a kind's strategy (its module in `orchestra.objects.strategies`) supplies the kind's own settings.
-The error messages are Kubernetes'. Source: k8s.io/apiserver/pkg/registry.
+They apply only to strict writes: all writes through the REST API, and writes of custom objects through
+Orchestra's own gRPC API. Other writes keep the earlier behaviour, on which existing programs rely. The object
+store and the REST API call these functions; a kind's strategy (its module in `orchestra.objects.strategies`)
+supplies the kind's own settings. The error messages are Kubernetes'. Source: k8s.io/apiserver/pkg/registry.
 """
 
 from collections.abc import Callable, Mapping

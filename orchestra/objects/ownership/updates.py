@@ -6,7 +6,8 @@ the write: its manager, its subresource, its API version (`form`) and its Unix t
 `VersionForm` is one API version of the object's kind, and its "layout" says how its fields are merged.
 
 A `Schema` describes how a protobuf message maps to JSON, and `direct` has its `Field`s by number. A field is
-`always_written` if Kubernetes' JSON has it even when it is unset.
+`always_written` if Kubernetes' JSON has it even when it is unset, and `atomic` if one manager owns its whole
+value. It has a `schema` only if its value, or each of its items, is a nested object.
 """
 
 from typing import Any

@@ -328,7 +328,10 @@ class Validator:
         )
 
     def _add_combinator_fault(self, link: PathLink, requirement: str, causes: list[SchemaFault]) -> None:
-        """Adds the fault of a failed allOf, anyOf, oneOf or not, and then the faults that explain it."""
+        """Adds the fault of a failed allOf, anyOf, oneOf or not, and then the faults that explain it.
+
+        A `CombinatorFault` differs from other faults in that the REST API reports it without a field path.
+        """
         for fault in (CombinatorFault(link, INVALID, "", ('"', PATH, '" must ', requirement)), *causes):
             self._add(fault)
 

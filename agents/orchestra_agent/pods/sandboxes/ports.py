@@ -92,6 +92,7 @@ def _reserve(
                 wanted = fixed_port(container, port) or previous.get(
                     (container.name, port.containerPort, protocol), 0
                 )
+                # `reserve` tries `wanted` first. If that is 0 or taken, it chooses another free port.
                 number = port.hostPort or reservations.reserve(address, protocol, wanted)
                 container_ports.append(
                     HostPort(

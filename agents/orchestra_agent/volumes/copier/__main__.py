@@ -4,7 +4,8 @@ A command is one step of a volume's move, replication, snapshot or backup, such 
 
 `server/streams/volume_copies.py` starts the copier. The arguments are the volume's directory, a lock file
 that lets only one copier of the node pause containers at a time, the file descriptor of a socket to the
-agent, the serialized `CopyCommand` in hex, and the disk's eviction thresholds (bytes and inodes).
+agent, the serialized `CopyCommand` in hex, and two thresholds. These are the free bytes and inodes below
+which the node evicts pods, and a received copy must leave that much of the disk free.
 
 The data of a copy passes through standard input and output; see `frames.py`. The socket carries lines of
 JSON. The copier sends `{"pause": true}`, and the agent answers with a pid of each container that uses the

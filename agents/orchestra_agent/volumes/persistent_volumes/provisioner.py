@@ -103,8 +103,8 @@ class VolumeProvisioner:
             # Holders are the nodes with the data or a copy of it. Users are pods that may have it open.
             is_due = self._node in volumes.holders(volume) and not self._catalog.users(name)
         else:
-            # `node_of` is the node that stores the data. A volume is on hold, so that no pod may start with
-            # it, during a move, for example.
+            # `node_of` is the node that stores the data. `why_held` returns why no pod may start with the
+            # volume, for example because its data is being moved to another node, or "" if pods may.
             is_due = self._node == volumes.node_of(volume) and not volumes.why_held(volume)
         return volume if is_due else None
 
@@ -142,5 +142,6 @@ class VolumeProvisioner:
             raise VolumeFailure(why)
         else:
             report.has_quota = await self._folders.provide(volume)
+            # The master is told the size, as a quantity, that the volume now has.
             report.provided = volume.spec.capacity["storage"].string
         self._report(report)

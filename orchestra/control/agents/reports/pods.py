@@ -101,7 +101,7 @@ class PodReportWriter:
         self._begun = asyncio.Event()
         # Uids of pods that have stopped, as the agent reported, and are still in the API.
         self._finished: set[str] = set()
-        # Called when reports are queued. It lets the owner start run() only when there is work.
+        # Called when reports are queued, so that the session can start run() only when there is work.
         self.on_work: Callable[[], None] | None = None
 
     @property
@@ -197,8 +197,8 @@ class PodReportWriter:
     def _release_write_slot(self) -> contextlib.AbstractContextManager[None]:
         """Releases the current task's write slot, if it holds one.
 
-        It also serves as `Author.waiting`, so a write that waits for a webhook does not block other nodes.
-        That is why it returns a context manager.
+        It also serves as `Author.waiting`, a function whose context manager a write enters while it waits for
+        a webhook. Such a write thus gives up its slot, and does not block the writes of other nodes.
         """
         if (task := asyncio.current_task()) in self._slot_holders:
             self._slot_holders.remove(task)

@@ -84,7 +84,8 @@ class PodShape:
     # Why the pod needs a network namespace of its own, such as "net.* sysctls", or "". Only a pod without
     # such a reason can run on a node that has no pod network, where it shares the host's network.
     needs_pod_network: str = ""
-    # The name of a NetworkPolicy that selects the pod, or "". It is only needed while the pod is scheduled.
+    # The name of a NetworkPolicy that selects the pod, or "". Such a pod is kept off nodes that cannot
+    # enforce NetworkPolicies, so the name is only needed while the pod is being scheduled.
     policy: str = ""
     images: tuple[str, ...] = ()
     # The constraints from the pod's PersistentVolumeClaims, each as (names of the allowed nodes, rejection
@@ -221,7 +222,10 @@ _interned_placed = lru_cache(1024)(_interned.__wrapped__)
 
 
 def without_inter_pod_rules(shape: PodShape) -> PodShape:
-    """Returns a shape that needs the same of a node, but that no inter-pod rule applies to."""
+    """Returns a shape that needs the same of a node, but that no inter-pod rule applies to.
+
+    Callers use it to test whether a pod would fit if pod affinity and topology spread did not count.
+    """
     return replace(shape, namespace=NO_NAMESPACE, labels=(), rules=NO_RULES, owner="", images=(), priority=0)
 
 

@@ -105,7 +105,8 @@ class ClusterIpAllocator:
     ) -> ReservationSet:
         """Sets the IP families and addresses of `new`, a private copy. Returns the reservations to commit.
 
-        With `strict`, it refuses an address outside of the service ranges, as Kubernetes does.
+        With `strict`, which the REST API sets, it refuses a requested address outside of the service ranges,
+        as Kubernetes does. Orchestra's own gRPC API does not set it, and so accepts such an address.
         Raises: Invalid; Forbidden when all addresses are taken.
         """
         if old is not None and _allocation_fields(new.spec) == _allocation_fields(old.spec):
@@ -122,6 +123,7 @@ class ClusterIpAllocator:
                 if address in held:
                     continue
                 hint = f"leave it out, or use an address of {comma_separated(networks)}"
+                # Some addresses are never allowed, such as loopback addresses and those in a pod range.
                 if why := rules.why_address_forbidden(new, address, ranges):
                     # `address_path` is the address's field: spec.clusterIP, or spec.clusterIPs[1].
                     errors.invalid(address_path(index), address, f"{why}: {hint}")

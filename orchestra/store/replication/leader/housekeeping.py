@@ -46,7 +46,7 @@ class LeadershipConfirmation:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         # The time T: the value of `now()` from before the newest round of heartbeats that a majority has
-        # answered. It is None until the first renewal was confirmed.
+        # answered. `service.py` sets it when it renews a lease. It is None until the first renewal.
         self.asked_at: tuple[int, int] | None = None
 
     def now(self) -> tuple[int, int]:

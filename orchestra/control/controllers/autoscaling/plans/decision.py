@@ -5,9 +5,10 @@ replicas (`replica_calculator`), and the highest proposal is then limited by spe
 A metric is *awaited* while it has no measurements yet, which is normal for a short time and is not reported
 as a failure. A pod is *serving* while it is running and ready.
 
-`AutoscalerObserved` is the input: the autoscaler, its target's scale and pods, the measurements and the time.
-`AutoscalerReport` collects the new status and the warning events. Its `set` sets a condition, to "True" if
-`holds`. A metric's *source* is the field that its type selects, such as a ResourceMetricSource.
+`AutoscalerObserved` is the input: the autoscaler, its target's scale and pods, the measurements, and the time
+on the monotonic clock (`now_ns`) and on the wall clock (`wall_ns`). `AutoscalerReport` collects the new
+status and the warning events. Its `set` sets a condition, to "True" if `holds`. A metric's *source* is the
+field that its type selects, such as a ResourceMetricSource.
 """
 
 from dataclasses import replace
@@ -174,8 +175,9 @@ def _plan_from_metrics(
         now_ns,
         current=current,
         wanted=wanted,
-        # A "brief" measurement covers less than 10 s, and may show only a spike or a pause. `sustained`
-        # counts the pods with such measurements as idle, and `steady` ignores the metrics that have any.
+        # A "brief" measurement covers less than 10 s, and may show only a spike or a pause. So that a spike
+        # causes at most one scale-up step, two more replica counts are passed: `sustained` counts the pods
+        # with such measurements as idle, and `steady` ignores the metrics that have any.
         sustained=max(each.sustained for each in proposals.values()),
         steady=max((each.replicas for each in proposals.values() if not each.is_brief), default=0),
         # The fewest replicas that are safe, given that some measurements are missing or outdated.

@@ -122,8 +122,9 @@ class ServiceAllocation(Plugin["core.Service"]):
                 released=release_node_ports(old) + await self._addresses.release(old, addresses_of(old))
             )
         elif request.operation is not DELETE and not request.subresource:
-            # `plan` returns reservations, which are committed in the same transaction as the Service. A
-            # `strict` write, such as a REST request, may not ask for an address outside the service ranges.
+            # `plan` returns reservations, which are committed in the same transaction as the Service.
+            # `strict` is set for writes through the REST API, and refuses an address outside the service
+            # ranges, as Kubernetes does. Writes through Orchestra's own gRPC API may use such an address.
             ports = await self._ports.plan(new, old)
             addresses = await self._addresses.plan(new, old, strict=request.write_options.strict)
             request.reservations += ports + addresses
