@@ -52,7 +52,7 @@ def read_static_pod(path: Path, uid: str, node: str) -> core.Pod | str:
     meta.annotations[SOURCE] = FROM_FILE
     pod.spec.nodeName = node
     set_defaults(pod)
-    # A "lenient" result of the validation is only a warning, and does not make the pod invalid.
+    # A "lenient" violation is one that Orchestra 0.4.0 accepted. It is ignored here, and the pod still runs.
     errors = [each for each in validate_create(pod) if not each.lenient]
     if errors:
         return f"{path}: " + "; ".join(map(str, errors))

@@ -120,6 +120,7 @@ async def run_control_plane(parts: MasterParts) -> None:
             own.start("control-plane", (await load_runner(parts)).run)
             await _wait_for_node_count(store, settings.split_nodes)
         parent = await import_in_thread("orchestra.master.processes.parent")
+        # `Parent` runs the children: one for the control plane, and `count` - 2 API servers.
         await parent.Parent(parts, count, own.stop if is_small else None).run()
 
 

@@ -38,7 +38,8 @@ def remove_network(data_dir: Path) -> None:
     """Removes a node's devices, routes and nftables rules. Blocks. Raises: OrchestraError."""
     files = SpawnerFiles(data_dir)
     try:
-        # The names of the devices and tables derive from the node's tag, a number that these files store.
+        # The names of the devices and tables derive from the node's tag, a random number. The file `tag`
+        # stores it, and `tag_copy` stores it again with a checksum.
         if files.tag.exists() or files.tag_copy.exists():
             devices.remove(KernelNames(files.node_tag()))
     except OSError as error:

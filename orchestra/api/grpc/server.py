@@ -93,7 +93,8 @@ class ApiServer:
         self._store = objects
         self._info = info
         self._forwarding = Forwarding(info.name, leader, tls)
-        # Returns the signer of the ServiceAccount tokens that the calling node gets together with its pods.
+        # Returns the signer of the ServiceAccount tokens that a node gets together with its pods. The
+        # default, `no_token`, signs none, so that the agent requests each token itself.
         self.token_signer: Callable[[Informers], PodTokenSigner] = lambda informers: no_token
         self._agents = AgentsService(info.name, leader, leader_changed, self._forwarding)
         self._server = RpcServer(
@@ -116,11 +117,13 @@ class ApiServer:
         self.all_metrics: Callable[[], Awaitable[Metrics]] | None = None
         # Adds a service whose calls may have to go to the control plane process. `around` wraps each method.
         add = partial(self._server.add, around=self._with_routing)
+        # Opens the streams to agents that calls such as logs and exec need.
         self.pod_streams = PodStreams(objects, lambda: self.hub, self._forwarding)
         # Makes the master's own requests to webhooks and aggregated API servers, also for the object store.
         self.outbound = objects.remote.transport = Outbound(objects, self.pod_streams, leader_changed)
         add(services["Logs"], LogsService(self.pod_streams))
         add(streams.DESCRIPTOR.services_by_name["Streams"], StreamsService(objects, self.pod_streams))
+        # Serves the resource usage of nodes and pods, as the agents measure it.
         self.usage = MetricsService(objects, lambda: self.hub, self._forwarding)
         add(metrics.DESCRIPTOR.services_by_name["Metrics"], self.usage)
         # Serves the dashboard's overview and history, and `orchestra why`, which explains failures.
@@ -172,6 +175,7 @@ class ApiServer:
         # Imported here, so that masters without metrics do not load it.
         from orchestra.api.grpc.prometheus import master_metrics
 
+        # The last argument is the number of agents' sessions that this master relays to the leader.
         return await master_metrics(
             self._store, self._server, self._info, self.hub, self._agents.relayed_session_count
         )

@@ -113,7 +113,7 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
         user = await saved.write_context(fleet, use=True)
         await _warn_of_unlisted_machines(fleet)
     context = load_config().contexts[saved.name]
-    # A kubeconfig may still have entries for an earlier cluster of this fleet.
+    # Rewrite the entries that kubeconfig files may still have for an earlier cluster of this fleet.
     await renew_entries(
         KnownCluster(context.server.split(","), saved.name), credentials_of_context(context), session.warn
     )
@@ -180,6 +180,7 @@ def _health_cells(
     master = "Unknown" if MASTER in roles else "<none>"
     agent = "Unknown" if AGENT in roles else "<none>"
     if member is not None:
+        # A master is "started" if it runs and the Raft leader reaches it. `role` is its role in Raft.
         master = member.role if member.status == "started" else member.status
     if node is not None:
         agent = "Ready" if is_ready(node) else "NotReady"

@@ -26,7 +26,7 @@ class PullReporter:
     """Watches the image pulls of pods, and reports them to three callbacks.
 
     `show` gets the progress once a second, `failed` gets each cause of a failure once, and `advanced` is
-    called whenever more bytes have arrived.
+    called whenever more bytes have arrived, so that the caller can extend its timeout.
     """
 
     def __init__(
@@ -61,8 +61,8 @@ class PullReporter:
             except ApiError as error:
                 log.debug("cannot follow the pulls of pods", error=error)
                 if isinstance(error, Forbidden):
-                    # Retrying is useless, but returning would end the caller's wait. So sleep until
-                    # cancelled.
+                    # Retrying is useless. But the caller stops waiting for its pods when this method returns,
+                    # so sleep until cancelled.
                     await asyncio.Event().wait()
             await asyncio.sleep(_RETRY_SECONDS)
 

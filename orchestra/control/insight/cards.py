@@ -47,6 +47,7 @@ def card_of(index: ClusterIndex, name: ObjectName, entry: IndexEntry, fill: Card
     """Returns the cached card of an entry, or builds it. The entry's health must be known."""
     if entry.card is None:
         assert entry.health is not None
+        # The third element is the time at which the health changes even if the object does not.
         state, status, _ = entry.health
         entry.card = pb.Card(
             key=name.key, ref=name.ref, state=state, status=status, pod_count=len(entry.pods)
@@ -140,7 +141,7 @@ def fill_claim(index: ClusterIndex, name: ObjectName, entry: IndexEntry, card: p
     if (volume := index.volume_of(claim)) is not None:
         card.node = volumes.node_of(volume)
         copies = health.copies_of(volume)
-        # The replica comes first, and then the snapshots.
+        # The replica comes first, and then the snapshots. `time` is when a copy was made, in Unix seconds.
         newest_first = sorted(copies.all(), key=lambda copy: (copy is not copies.replica, -copy.time))
         for each in newest_first[:_COPIES_MAX]:
             card.copies.add(name=each.name, node=each.node, time=each.time)

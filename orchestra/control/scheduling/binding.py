@@ -84,7 +84,7 @@ class Binder:
         # bound the pod, so its resources stay reserved.
         if error.is_from_review:
             self._cache.release(pod.metadata.uid)
-        # Without `unschedulable`, the pod is retried when its back-off ends, and waits for no change.
+        # With `unschedulable=False`, the pod is retried when its back-off ends, even if nothing has changed.
         self._cache.queue.failed(key, self._clock.monotonic_ns(), unschedulable=False)
         self._cache.mark_dirty(POD, pod)
 

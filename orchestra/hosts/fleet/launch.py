@@ -55,7 +55,8 @@ class Launch:
     # The SSH target and port of each host that this command has read from an inventory file. Only their nodes
     # lose labels that the inventory lacks: for a host named on the command line, the labels may be unknown.
     hosts_in_file: Collection[tuple[str, int]] = ()
-    # The descriptions of init systems that were shown already. Each is shown once, not for every host.
+    # `RemoteHost.restart` returns a sentence for the user that names the init system which keeps Orchestra
+    # running. These are the ones that were shown already. Each is shown once, not for every host.
     _shown_descriptions: set[str] = field(default_factory=set)
 
     async def check(self, masters: int, *, fix: bool) -> None:
@@ -166,6 +167,8 @@ class Launch:
         await fleet.run_on_each(fleet.remotes, self._prepare)
         # If DHCP has given masters new addresses, repair that first, because all later steps need a majority.
         have_moved = await readdress_masters(fleet)
+        # Restart agents with the masters' current addresses: all if masters have just moved, and otherwise
+        # only those that are stopped or not Ready, since they may have missed an earlier move.
         await redirect_agents(fleet, all_agents=have_moved)
         masters = [each for each in fleet.remotes if MASTER in _missing_roles(each)]
         if is_new and not await fleet.run_on(masters.pop(0), self._bootstrap):

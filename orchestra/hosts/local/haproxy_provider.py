@@ -45,7 +45,7 @@ class HAProxyProvider:
 
     @property
     def is_busy(self) -> bool:
-        """Whether it is looking for HAProxy or downloading it."""
+        """Whether it is looking for HAProxy or downloading it. `up` does not count as idle meanwhile."""
         is_providing = self._providing is not None and not self._providing.done()
         return is_providing or (self._is_running and not self.awaits_route)
 
@@ -60,9 +60,9 @@ class HAProxyProvider:
         if await self._lacks_system_haproxy():
             self.awaits_route = True
             proxy_selector = ",".join(f"{key}={value}" for key, value in PROXY_LABELS.items())
-            # Wait for the first Event of a node whose proxy cannot start, or for the first pod that stands
-            # for a node's proxy. The condition `bool` holds as soon as any object matches, and None means no
-            # timeout.
+            # Once there is a route, a node starts its proxy as a static pod, or reports in an Event that it
+            # cannot. Wait for the first such pod or Event. The condition `bool` holds as soon as any object
+            # matches, and None means no timeout.
             await first_of(
                 watch_objects_until(client, EVENT, "", bool, None, fields="reason=ProxyFailed"),
                 watch_objects_until(client, POD, "kube-system", bool, None, labels=proxy_selector),

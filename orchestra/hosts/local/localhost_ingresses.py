@@ -181,4 +181,5 @@ class LocalhostIngresses:
         if outcome.why_not:
             return f"warning: {route.host} does not answer: {outcome.why_not}"
         when = "" if is_in_domain(route.host, "localhost") else f"  (once that name points to {_LOOPBACK})"
+        # `outcome.port` is the HTTP or HTTPS port from the Ingress's status, to which the request went.
         return f"{route.service or ingress.metadata.name} in a browser:  {route.url(outcome.port)}{when}"

@@ -41,6 +41,7 @@ class MasterEndpoints:
         is_advertised: bool,
     ) -> None:
         self._backend = backend
+        # Knows the cluster's pod and Service ranges, and this machine's addresses outside of them.
         self._network = network
         self._own_address = own_address
         # IP addresses that are replaced in the result. For a pod, 127.0.0.1 is the pod itself, so a master
@@ -68,6 +69,7 @@ class MasterEndpoints:
 
     async def _address_of(self, host: str) -> str:
         """Returns one IP address for a host, of the Service's IP family if possible, or "" if it has none."""
+        # `ip_problem` returns why a text is not an IP address, or None if it is one.
         is_ip_address = not ip_problem(host)
         if is_ip_address:
             return host

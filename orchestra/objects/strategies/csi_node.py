@@ -19,6 +19,7 @@ class CsiNodeStrategy(Strategy[storage.CSINode]):
     """The strategy for CSINodes. An update may add and remove drivers, but not modify an existing one."""
 
     update_requires_resource_version = True
+    # Objects of this kind have no metadata.generation.
     has_generation = False
     # Each create and update returns this warning to the client.
     no_effect_warning = "Orchestra stores CSINodes, but its nodes call no CSI driver"
@@ -31,6 +32,8 @@ class CsiNodeStrategy(Strategy[storage.CSINode]):
         # `with_paths` yields each item with its field path, such as "spec.drivers[0]".
         for path, driver in with_paths("spec.drivers", obj.spec.drivers):
             errors.check_required(f"{path}.name", driver.name, names.driver_name)
+            # `unique` reports a value that is in the set already, and adds it. `check_not_empty` reports an
+            # empty value, and returns whether the value is set.
             errors.unique(f"{path}.name", driver.name, drivers)
             if (
                 check_not_empty(errors, f"{path}.nodeID", driver.nodeID)

@@ -34,6 +34,7 @@ class LeaseStrategy(Strategy[coordination.Lease]):
 
     allows_create_on_update = True
     update_requires_resource_version = True
+    # Objects of this kind have no metadata.generation.
     has_generation = False
     columns = ("NAME", "HOLDER", "AGE")
     docs = DOCS
@@ -46,6 +47,7 @@ class LeaseStrategy(Strategy[coordination.Lease]):
         if "/" in spec.strategy:
             errors.check("spec.strategy", spec.strategy, names.qualified_name)
         else:
+            # The field `strategy` of `spec` must be unset, or have this value.
             errors.one_of_if_set("spec", spec, "strategy", ("OldestEmulationVersion",))
         if spec.preferredHolder and not spec.strategy:
             errors.forbidden("spec.preferredHolder", "may only be specified if `strategy` is defined")

@@ -59,8 +59,10 @@ _EXAMPLES = "pods, requests.cpu, limits.memory, requests.example.com/gpu or coun
 class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
     """The strategy for ResourceQuotas."""
 
+    # Objects of this kind have no metadata.generation.
     has_generation = False
     columns = ("NAME", "REQUEST", "LIMIT", "AGE")
+    # The output of `describe` ends with a section for Events only if the object has any.
     describes_events = "if any"
     docs = DOCS
 

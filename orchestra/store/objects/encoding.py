@@ -94,7 +94,8 @@ def with_revision(kind: Kind, key: bytes, value: bytes, revision: int, *, packed
 class UnreadableObject(InternalError):
     """The value of a store key cannot be decoded as an object of its kind."""
 
-    # An object of the kind with only the name and the namespace, which come from the key.
+    # An object of the kind with only the name and the namespace, which come from the key. Callers use it
+    # instead of the real object, to record a warning Event about it or to report its deletion.
     placeholder: Any
 
 

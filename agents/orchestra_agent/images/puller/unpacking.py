@@ -42,7 +42,7 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
     `layer.blob` is the OCI descriptor of the compressed layer. The folder may be used only if this returns.
     `thresholds` are the free bytes and inodes below which the node evicts pods, or empty for the defaults.
 
-    Raises: LayerRejected, OSError, ImageFailure.
+    Raises: LayerRejected, OSError, ImageFailure (the general error for an image that cannot be pulled).
     """
     blob = _StreamDigester(layer.blob.digest)
     archive = _StreamDigester(layer.diff_id)
@@ -50,7 +50,7 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
     # The disk space of the files so far, and their total length including sparse holes.
     size_bytes = 0
     length = 0
-    # Its `check` fails with ENOSPC when the free space comes close to the thresholds.
+    # `disk_budget.check` fails with ENOSPC when the free space comes close to the thresholds.
     disk_budget = DiskBudget(folder, thresholds)
 
     def count_work() -> None:
@@ -68,7 +68,7 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
 
     pieces = archive.pass_through(decompressed(blob.pass_through(chunks)), check)
     reader = TarReader(pieces, count_work)
-    # It creates the files on disk.
+    # The tree writes the archive's entries to disk.
     tree = LayerTree(folder / FILES_FOLDER, count_work)
     for entry in reader:
         size_bytes += entry.disk_bytes

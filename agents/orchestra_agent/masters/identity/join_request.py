@@ -63,9 +63,10 @@ def _join(arguments: JoinArguments) -> None:
     try:
         answer, _ = channel.unary(_JOIN_METHOD, request.SerializeToString(), tuple(metadata))
     finally:
-        # With `only_own_master`, the master must run on this machine, as root or as the agent's user. The
-        # socket's owner is checked after the call, whatever its result, because only then has the master
-        # certainly accepted the connection. Until then the socket's inode is 0.
+        # `only_own_master` is set for a node that has joined before and now has no join string, so that
+        # nothing authenticates the master. The master must then run on this machine, as root or as the
+        # agent's user. The socket's owner is checked after the call, whatever its result, because only then
+        # has the master certainly accepted the connection. Until then the socket's inode is 0.
         owner = peer_socket_owner(*channel.socket_addresses) if arguments.only_own_master else None
         channel.close()
         if arguments.only_own_master and (
@@ -86,8 +87,9 @@ def _join(arguments: JoinArguments) -> None:
 
 def main() -> JoinExitCode:
     """Joins as standard input specifies, prints the reason for a failure, and returns the exit code."""
-    # A master trusts local processes of its own user. The agent is tagged as an exception, because it relays
-    # other programs' connections. This process has inherited that tag from the agent, and removes it.
+    # A master lets local processes of its own user in without credentials. The agent must be an exception,
+    # because it relays other programs' connections, so it tags itself by lowering its RLIMIT_LOCKS. This
+    # process has inherited that limit, and raises it again so that a local master trusts it.
     tag_as_relay(False)
     try:
         _join(JoinArguments(*json.load(sys.stdin)))

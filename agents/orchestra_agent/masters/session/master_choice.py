@@ -71,8 +71,8 @@ class MasterChooser:
         # Both come from the last `Pace` that a leader sent.
         self.is_large_cluster = False
         self.keepalive = AGENT_KEEPALIVE
-        # True until the agent has had a session or has chosen a master at random. Sent in the Register
-        # message.
+        # True until the agent has had a session or has chosen a master at random. It is sent in the Register
+        # message. In a large cluster, the answer is then a refusal that lists the masters to choose from.
         self.may_choose_master = True
         # Streams in a row that have ended on the same connection before their initial snapshot was complete.
         self._stream_failures = 0

@@ -30,7 +30,7 @@ def main(arguments: list[str]) -> int:
     #
     #     BUILD start LISTENER_FD NODE_TAG RUNTIME LINGER_SECONDS READY_FD DATA_DIRECTORY P1 P2 P3 HIDDEN...
     #     BUILD resume STATE_FD      take over from an older version
-    #     BUILD rehearse STATE_FD    only check that the state can be read
+    #     BUILD rehearse STATE_FD    only check, in a child before `resume`, that the state is readable
     #
     # LISTENER_FD is the socket to which the agent connects. NODE_TAG is a random number that distinguishes
     # this node's processes and cgroups from others on the machine. RUNTIME is `namespaces` to isolate
@@ -86,6 +86,7 @@ def _prepare_process() -> None:
     """Makes this process hard to kill, because every container dies with it, and cheap to fork."""
     syscalls.set_process_name("orchestra-spawn")
     syscalls.become_subreaper()
+    # A stray signal must not end every container, so these signals are ignored.
     for number in reexec.IGNORED_SIGNALS:
         # A handler that does nothing. SIG_IGN would be inherited by every container.
         signal.signal(number, lambda *_: None)

@@ -33,7 +33,10 @@ def _format_timestamp(wall_ns: int) -> str:
 
 
 def query_of(options: api.LogOptions, wall_ns: int, *, tty: bool = False) -> LogQuery:
-    """Converts a client's log options into a query for the log reader. `wall_ns` is the current time."""
+    """Converts a client's log options into a query for the log reader. `wall_ns` is the current time.
+
+    `tty` is whether the container has a terminal, whose CR LF line endings the reader converts to LF.
+    """
     since = ""
     at = None
     if options.position:
@@ -90,8 +93,9 @@ async def push_log(call: Call, request: wire.OpenLog, worker: PodWorker) -> None
     """Sends a container's log, as fast as the client reads. Raises: LogFailure."""
     state = _state_of(worker, request.options.container)
     name = state.plan.name
-    # A run's number minus the number in the name of its log file. It is 1 in the node's shared log folder,
-    # where log shippers read the name as the restart count, and 0 elsewhere. `runs_of` lists those numbers.
+    # The offset is a run's number minus the number in the name of its log file. It is 1 in the node's shared
+    # log folder, where log shippers read the name as the restart count, and 0 elsewhere. `runs_of` lists the
+    # numbers in the file names.
     offset = worker.directory.log_offset
     runs = [number + offset for number in runs_of(worker.directory.logs / name)]
     # A run that is still starting has no log yet, so the previous run's log is the newest.
@@ -115,6 +119,7 @@ async def push_log(call: Call, request: wire.OpenLog, worker: PodWorker) -> None
         # A container is active while it is starting, running or stopping.
         return state.run != wanted or not state.is_active
 
+    # `manifest_of` returns the container's entry in the pod's spec.
     query = query_of(request.options, time.time_ns(), tty=worker.runner.manifest_of(name).tty)
     async with aclosing(read_log_with_positions(worker.directory.log(name, wanted), query, ended)) as pieces:
         async for data, position in pieces:

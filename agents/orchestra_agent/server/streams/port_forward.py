@@ -70,6 +70,8 @@ async def _connect_to_pod(worker: "PodWorker", port_request: streams.PortRequest
 
     On a node without a pod network, a declared container port may really be another port of the node.
     """
+    # The pod's attachment to the network. Its `addresses` are the pod's IP addresses, the primary one first,
+    # and its `call_in_namespace` calls a function in the pod's network namespace.
     network = worker.network
     port = port_request.port
     address = network.addresses[0]
@@ -90,6 +92,7 @@ async def _connect_to_pod(worker: "PodWorker", port_request: streams.PortRequest
     port_text = f"port {port}" + (
         f" ({addresses[0][1]} on the node)" if declared and not network.has_own_namespace else ""
     )
+    # `title` is the pod's namespace/name.
     raise OrchestraError(f"cannot connect to {port_text} of pod {worker.title}: {why}")
 
 

@@ -48,6 +48,7 @@ class VolumeHome:
 
     def __init__(self, path: Path, thresholds: Sequence[int] = ()) -> None:
         self._path = path
+        # Tells the code that writes a copy how much disk space it may use before the node would evict pods.
         self.disk_budget = DiskBudget(path, thresholds)
         self.draft = path / "draft"
         self._next_copy = path / "next-copy"

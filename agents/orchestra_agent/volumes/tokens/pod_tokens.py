@@ -128,6 +128,7 @@ class PodTokens:
         """Returns the token of a projected volume.
 
         Raises: NotKnownYet until the first attempt has ended, and then VolumeFailure if there is no token.
+        After NotKnownYet, the code that prepares the volume waits for a change, and tries again.
         """
         token = self._projected.get((projection.audience, projection.expirationSeconds))
         if token is None and not self.first_attempt_done.is_set():

@@ -59,8 +59,10 @@ def _network_of(node: core.Node, why_no_cidrs: str = "") -> agent.OrderedObject:
         why_no_cidrs=why_no_cidrs,
         # If this is true, other nodes treat an unanswered test packet as a network fault.
         is_awake=answers_probes(node),
-        # Only an agent that does not run as root sets the label with its range of user ids.
+        # Only an agent that does not run as root sets the label with its range of user ids. On its node, a
+        # userspace program receives the VXLAN packets instead of the kernel.
         is_rootless=IDS_LABEL in labels and labels.get(NETWORK_LABEL) == VXLAN,
+        # Load balancers should send no new connections to a node that is about to be deleted.
         is_leaving=node.metadata.HasField("deletionTimestamp")
         or any(taint.key == _SCALED_DOWN_TAINT for taint in node.spec.taints),
     )

@@ -202,6 +202,7 @@ class VolumeCopiesReconciler:
         if isinstance(step, DeletePods | RunJob):
             # A step of either type lists the pods that must be deleted first.
             for pod in step.pods:
+                # `unless_gone` returns None if the pod has already been deleted or replaced.
                 if await unless_gone(self._writes.delete(key, pod)):
                     message = f"Deleted to move or restore volume {key}"
                     self._recorder.record(pod, "Normal", "VolumeHeld", message)
@@ -212,9 +213,12 @@ class VolumeCopiesReconciler:
             memory = self._memories[key]
             await self._run(observed, step, memory, results)
             if len(results) == len(step.commands):
+                # `on_success` turns the last command's result into the write that records it.
                 await self._write(observed, step.on_success(results[-1]))
                 memory.failures.pop(step.job, None)
                 if step.job == replicas.JOB:
+                    # Remember when this replication has ended and begun. Its receiver is no longer one of the
+                    # `full_nodes`, which had no disk space for the replica.
                     memory.replicated_ns = self._context.clock.monotonic_ns()
                     memory.replication_begun_ns = observed.now_ns
                     memory.full_nodes.discard(step.nodes[-1])

@@ -107,6 +107,7 @@ class CertificateStatusReconciler:
             each.secret: each
             for each in (reported if uid == metadata.uid else read_certificate_statuses(metadata.annotations))
         }
+        # Mistakes in the request are reported as a status with an empty Secret name.
         statuses = [CertificateStatus("", problem=summarize(desired.problems))] if desired.problems else []
         for name, hosts in sorted(desired.secrets.items()):
             if found := self._statuses.get((key.namespace, name)) or before.get(name):
@@ -123,6 +124,7 @@ class CertificateStatusReconciler:
             patch = json.dumps(
                 {"metadata": {"uid": metadata.uid, "annotations": {STATUS_ANNOTATION: text}}}
             ).encode()
+            # `unless_gone` ignores the error if the object has been deleted or replaced.
             await unless_gone(
                 self._objects.patch(kind_of(requester.obj), metadata.namespace, metadata.name, "merge", patch)
             )

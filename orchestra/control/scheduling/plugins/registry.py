@@ -30,7 +30,8 @@ NODE_FILTERS: tuple[NodeFilter, ...] = (
     NodeAffinity(),
     # Rejects a node whose container runtime lacks a feature that the pod's security context requires.
     NodeIsolation(),
-    # Rejects a node that runs pods only in its own network, if the pod needs a separate one.
+    # Rejects a node that has no pod network, if the pod must not fall back to the host's network: it sets
+    # net.* sysctls, or its namespace enforces a Pod Security level.
     NodePodNetwork(),
     # Rejects a node that cannot enforce NetworkPolicies, if one selects the pod.
     NodePolicies(),

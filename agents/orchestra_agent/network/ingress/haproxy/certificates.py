@@ -29,6 +29,7 @@ _Key = tuple[str, bool]
 @lru_cache(4096)
 def certificate_file(name: str) -> str:
     """Returns the path by which the configuration refers to the certificate NAMESPACE/SECRET."""
+    # `digest` returns a hexadecimal hash, which is safe to use in a file name.
     return f"../certificates/{digest(name)}.pem"
 
 

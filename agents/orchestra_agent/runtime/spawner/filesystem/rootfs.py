@@ -13,7 +13,8 @@ tmpfs at `pod.path`, and `config` describes the container.
 # The key `base` of the configuration is "image", "node" (the node's files below a writable layer), "live"
 # (the node's files without an overlay) or "programs" (an empty root with only the node's paths in `shown`). A
 # container is `confined` if Pod Security applies to it. `layers` has the directories of its image's layers,
-# and `image_volumes` the paths of the image's VOLUME instructions.
+# and `image_volumes` the paths of the image's VOLUME instructions. `no_devices_in_volumes` asks for nodev
+# mounts, because no cgroup restricts its devices. `cgroup_view` says what to mount at /sys/fs/cgroup.
 #
 # Two read-only layers lie over the node's files. The "node's layer" hides /tmp, /run and `node.hidden`, the
 # data directories of Orchestra. The pod's layer, its folder `names`, has `pod.files`, such as /etc/hosts.

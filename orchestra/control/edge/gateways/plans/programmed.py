@@ -67,6 +67,7 @@ def programmed_status(plan: GatewayPlan, observed: ObservedGateway) -> Programme
             [], ConditionValue(False, "Invalid", plan.accepted.message), listeners, resolved
         )
     addresses = [*_node_addresses(plan, observed), *_service_addresses(plan, observed)]
+    # The requested addresses are the values of the Gateway's spec.addresses.
     unusable = [each for each in plan.requested_addresses if each not in addresses]
     unserved = [(name, condition) for name, condition in listeners.items() if not condition.is_true]
     notes = [f'The listener "{name}" is not served. {condition.message}' for name, condition in unserved[:1]]
@@ -83,6 +84,7 @@ def programmed_status(plan: GatewayPlan, observed: ObservedGateway) -> Programme
     elif not addresses:
         programmed = ConditionValue(False, "AddressNotAssigned", _why_no_address(observed.service))
     else:
+        # `why_not_on_node_fronts` says why the nodes' own addresses do not serve all its ports, or is "".
         notes += filter(None, (plan.why_not_on_node_fronts, _node_front_remark(plan, observed)))
         if isinstance(observed.service, str):
             notes.append(_why_no_address(observed.service))
@@ -139,6 +141,7 @@ def _node_addresses(plan: GatewayPlan, observed: ObservedGateway) -> list[str]:
     """Returns the addresses of the nodes that serve every port of a Gateway at that same port number."""
     if plan.node_fronts.keys() != plan.fronts.keys():
         return []
+    # `node.port` is the port on which that node really serves the front, which may be another one.
     first, *others = (
         [node.public_addresses for node in observed.front_statuses[front.name].nodes if node.port == port]
         for port, front in plan.node_fronts.items()

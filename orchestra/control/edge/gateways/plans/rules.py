@@ -104,6 +104,7 @@ class RouteRules:
         widens: if the matches are wider replacements of an invalid pattern, the original path. Its length
             decides the precedence among patterns that begin with the same text.
         """
+        # `source` names the route that the rule comes from, as KIND/NAMESPACE/NAME.
         action.source = str(self._ref)
         action.grpc = self._is_grpc
         for rule in matches:
