@@ -73,9 +73,10 @@ class ClusterImages(NodeImages):
         It also starts, restarts or stops the `BlobServer` on the node's IP `address`, because the report
         contains that server's port. The server runs only while the node has images of the masters' registry.
         """
+        # An image's `id` is REPOSITORY@DIGEST, and `used_ns` is the Unix time of its last pull or use.
         listed = sorted(self.list_images(), key=lambda each: -each.used_ns)
         # `largest` becomes Node.status.images. `shared` has the images that peers may download, at most
-        # SHARED_MAX of the most recently used.
+        # SHARED_IMAGES_MAX of the most recently used.
         report = wire.ImageReport(
             largest=largest_images(
                 core.ContainerImage(names=[each.id, *each.names], sizeBytes=each.size_bytes)

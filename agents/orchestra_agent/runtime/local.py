@@ -8,7 +8,8 @@ and `contract.Runtime` each method. Requests and keys keep the names that releas
 and "renew" is the upgrade. `SpawnerClient.call` awaits a request's reply, and `post` expects none.
 
 The node's "lease" is the time until which the control plane promises not to start the node's pods elsewhere.
-Pods that must never run twice are "leased": the spawner kills them when the lease expires.
+Pods that must never run twice are "leased": the spawner kills them when the lease expires. That time
+(`lease_ns`, `until_ns`) is on CLOCK_BOOTTIME, whereas a container's `started_ns` counts from the Unix epoch.
 
 The code here is the same with and without Linux namespaces: the spawner omits what the machine does not
 allow.
@@ -398,6 +399,7 @@ class LocalRuntime:
             if state["ended"]:
                 exits.append(exit_of(state))
             else:
+                # "signalled" says whether an agent has already sent the container its stop signal.
                 running[state["container"]] = RunningContainer(
                     state["pid"], state["started_ns"], state["signalled"], tuple(state["user"])
                 )
@@ -480,6 +482,7 @@ def _security_settings(security: Security) -> protocol.SecuritySettings:
         "unmasked": security.unmasked,
         "seccomp": security.seccomp,
         "devices": security.devices,
+        # The image's USER[:GROUP], which applies where `user` or `group` is None.
         "image_user": security.image_user,
         # Whether the node's files are hidden from the container, because Pod Security is enforced.
         "confined": security.confined,

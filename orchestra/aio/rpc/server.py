@@ -68,7 +68,8 @@ class RpcServer:
     keepalive: the HTTP/2 pings. The default detects a dead peer within 3 seconds.
     calls_max: the most concurrent calls, over all connections.
     translate: for exception types other than ApiError, a function that returns the ApiError for the caller.
-    wall_ns: a clock in nanoseconds since the epoch. Its time is sent with each successful unary response.
+    wall_ns: a clock in nanoseconds since the epoch. Its time is sent with each successful unary response, so
+        that clients can tell how far their own clock differs from it.
     tls: None for plain text only.
     guard: authenticates and authorizes every call. Its TLS settings replace `tls`.
     web: answers the HTTP requests that are not gRPC calls. The grpcio engine does not support it.

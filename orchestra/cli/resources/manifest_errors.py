@@ -63,6 +63,8 @@ async def write_manifest(
     Unless --validate is strict, it drops the unknown fields of a custom object with a warning, and retries.
     Raises: Reported for validation errors, with their lines in the manifest; ApiError.
     """
+    # This is where the object is in its file. Its `node`, the root of its syntax tree, is None unless the
+    # object is custom or has CEL expressions.
     manifest = loaded.manifests[id(obj)]
     try:
         return await write(dry_run)

@@ -74,6 +74,7 @@ async def _list_credentials(session: Session, types: Sequence[int]) -> list[tupl
     session.reject_arguments()
     credentials = [each for each in await session.client.list_credentials() if each.type in types]
     now = session.now_ns() // NS_PER_SECOND
+    # Like `now`, `created_seconds` and `expires_seconds` are Unix times.
     rows = []
     for each in sorted(credentials, key=lambda each: (each.created_seconds, each.name)):
         if not each.expires_seconds:

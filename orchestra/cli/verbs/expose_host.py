@@ -5,6 +5,8 @@ path prefix that leads to a Service. The annotation `https.CERTIFICATE` on the I
 obtain a certificate from the "issuer" that it names: ACME (an authority such as Let's Encrypt), or CLUSTER
 (the cluster's own CA). With AUTO, the CA signs for private names such as `web.localhost`, and ACME for all
 others. `expose.py` calls this module.
+
+A `Session` is one run of the command, with the flags' values (`options`) and the API client.
 """
 
 import contextlib
@@ -49,6 +51,7 @@ def parse_hosts_and_paths(hosts: Sequence[str], path: str, issuer: str) -> list[
     """
     found = []
     for text in hosts:
+        # The value may be a host name or a URL. The path is "" if it has none.
         host, url_path = host_and_path(text)
         if url_path and path and url_path != parse_path_prefix(path):
             raise UsageError(f"--host has the path {url_path}, and --path says {path}: give one of them")
@@ -218,6 +221,7 @@ async def expose_host(
     changes.report(service, "exposed" if is_new else "unchanged")
     changes.report(ingress, outcome)
     changes.finish()
+    # `wait_and_advise` waits for the routes, prints their addresses, and returns the exit code.
     return 0 if options.dry_run != "none" else await wait_and_advise(session, ingress, routes, port)
 
 

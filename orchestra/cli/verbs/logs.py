@@ -87,6 +87,7 @@ async def _find_pods(session: Session) -> tuple[list[core.Pod], list[str]]:
         return list(answer.items), []
     if not words or len(words) > 2:
         raise UsageError("expected 'logs [-f] [-p] (POD | TYPE/NAME) [-c CONTAINER]'")
+    # This fetches the object from the API. A name without a type is a pod's.
     kind, obj = await object_named(session, words[0])
     if kind is POD:
         return [cast("core.Pod", obj)], words[1:]
@@ -108,8 +109,10 @@ async def _find_pods(session: Session) -> tuple[list[core.Pod], list[str]]:
                 if terminated.reason == "StartError":
                     session.warn(f'container "{status.name}" did not start: {terminated.message}')
     else:
+        # These are the pods that a workload or a Service selects, the ready ones first.
         pods = await selected_pods(session.client, obj)
     if not pods:
+        # The error's message has a hint if the workload is scaled to zero.
         raise await no_pods_error(session.client, obj, words[0])
     if len(pods) > 1 and not options.all_pods:
         session.warn(f"Found {len(pods)} pods, using pod/{pods[0].metadata.name}")

@@ -129,7 +129,7 @@ class ClusterModel:
         self._claims = cluster.claims(self.view) if cluster.claims else None
 
     def fill(self) -> Iterator[None]:
-        """Loads the nodes and their pods. It is a generator that yields between short pieces of work."""
+        """Loads the nodes and their pods. It yields often, so that the caller can run other tasks."""
         for namespace in self._cluster.namespaces:
             self.view.set_namespace(namespace.metadata.name, dict(namespace.metadata.labels))
         for node in self._cluster.nodes:

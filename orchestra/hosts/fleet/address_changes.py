@@ -8,6 +8,7 @@ and AGENT name these two services of a host, and `configure` writes a service's 
 `fleet.remotes` has all hosts, and `fleet.working` those on which this command has not failed so far. A host's
 `installed` describes the installation that is on the host now, and its `desired_*` methods return what the
 inventory asks for. `has_joined` says whether the host's master or agent has joined the cluster.
+`run_on_each` works on hosts in parallel. If one fails, it shows the error and continues with the others.
 """
 
 from orchestra.base.addresses import API_PORT, PEER_PORT, host_port
@@ -24,6 +25,7 @@ async def readdress_masters(fleet: FleetOperation) -> bool:
 
     They restart together, because the health of none can be checked until a majority is back.
     """
+    # `has_moved` means that the host's master advertises an address that its machine no longer has.
     moved = [each for each in fleet.working if each.has_moved]
     # PEER_PORT carries the Raft traffic between masters.
     peers = [f"{each.name}={host_port(each.address, PEER_PORT)}" for each in _working_masters(fleet)]

@@ -36,7 +36,8 @@ class BackupProgress:
     # cluster that it replaces.
     series: str
     # Of the last successful backup: its Unix time, its size in bytes, and the version of the cluster's
-    # keyring (its cryptographic keys) at that time. All are 0 before the first backup.
+    # keyring (its cryptographic keys) at that time. All are 0 before the first backup. When the version
+    # changes, an Event tells the user to save the new keys, which a restore needs.
     taken: int = 0
     size: int = 0
     keyring_version: int = 0

@@ -74,7 +74,7 @@ class ClusterRanges:
     domain: str = ""
     # The addresses for LoadBalancer Services, in the syntax of `parse_pool`.
     pool: str = ""
-    # A full pod range doubles in size, for as long as it stays within one of these ranges.
+    # A pod range that runs out of addresses doubles in size, as long as it stays within one of these ranges.
     pod_limits: tuple[Network, ...] = ()
 
     @property

@@ -74,7 +74,8 @@ def _describe_container(
 def _describe_ports(out: Description, spec: core.Container, status: core.ContainerStatus | None) -> None:
     container_ports = []
     host_ports = []
-    # The status lists the host ports that the node has assigned, which matter if the spec has none.
+    # `status.ports` exists only in Orchestra. It lists the host ports that the node has assigned, which are
+    # shown if the spec has none.
     assigned = {port.containerPort: port.hostPort for port in status.ports} if status is not None else {}
     for port in spec.ports:
         suffix = f"/{port.protocol or 'TCP'}" + (f" ({port.name})" if port.name else "")

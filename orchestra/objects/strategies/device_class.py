@@ -38,6 +38,7 @@ class DeviceClassStrategy(Strategy[resource.DeviceClass]):
             # `deviceConfiguration` is an embedded struct in Go. JSON has its fields directly in the item.
             validate_configuration(errors, config.deviceConfiguration, f"spec.config[{index}]")
         if obj.spec.HasField("extendedResourceName"):
+            # This records an error unless the value has the syntax of a label key.
             errors.check("spec.extendedResourceName", obj.spec.extendedResourceName, names.qualified_name)
 
 

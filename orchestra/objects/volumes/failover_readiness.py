@@ -5,8 +5,8 @@ The replica is a periodic copy of a PersistentVolume on another node. When the v
 copy. To fail over is to continue with the replica when the volume's node is lost.
 
 The control plane writes the replica's state and the reason against a failover into two annotations of the
-volume. A third annotation has a JSON record of the volume's copies, which `read_copies` parses. The two are
-not part of that record, because Orchestra 0.4.0 rejects a record with unknown fields.
+volume. A third annotation has a JSON record of the volume's copies, which `read_copies` parses. The state and
+the reason are not part of that record, because Orchestra 0.4.0 rejects a record with unknown fields.
 """
 
 from collections.abc import Iterable

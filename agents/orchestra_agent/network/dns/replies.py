@@ -19,7 +19,7 @@ _INDEX_ENTRY_BYTES = 110
 
 
 class ReplyCache:
-    """Encoded replies by query. It evicts nothing by itself: the caller watches `size_bytes`."""
+    """Encoded replies by query. It evicts nothing: `responder.py` clears it if `size_bytes` is too large."""
 
     def __init__(self) -> None:
         # The replies, without their ids. The servers read this dictionary directly, so it is never replaced.

@@ -4,7 +4,7 @@ If the agent's userspace proxy serves the node port, it cannot bind the port, an
 nftables serves it, the rules intercept the packets, and the Service wins. `daemon/reporter.py` records the
 first kind of Event, and `netfilter/shadowed_ports.py` the second.
 
-The arguments of `RecordEvent` are the type, the reason, the message, and a container's name, unused here.
+A `RecordEvent` is the data of an Event: its type, reason and message, and a container's name, unused here.
 """
 
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent

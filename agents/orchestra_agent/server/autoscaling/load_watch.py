@@ -214,6 +214,8 @@ class LoadWatch:
             elif has_risen or pod.needs_report or not was_measured:
                 rises = [history.rise_ns for history in pod.histories.values() if history.rise_ns]
                 pod.report(report.pods.add(uid=uid), min(rises, default=0))
+                # The report also lists which of its pods are newly measured, and whose load has risen
+                # sharply.
                 if not was_measured:
                     report.fresh.append(uid)
                 elif has_risen:

@@ -72,7 +72,7 @@ class BaseConnection(asyncio.Protocol):
         """`memory` limits the bytes that all connections of a server buffer together."""
         # `without_calls` means pinging even while no call is open, which only node daemons and control-plane
         # servers do. Other clients may block their event loop, which then cannot answer pings, as in
-        # `orchestra logs | less`. With `may_stall`, they announce that to the server.
+        # `orchestra logs | less`. With `may_stall`, they ask the server to tolerate unanswered pings.
         may_stall = client and not keepalive.without_calls
         self.http2 = Http2Connection(client=client, limits=limits, memory=memory, may_stall=may_stall)
         self.sender = self.http2.sender

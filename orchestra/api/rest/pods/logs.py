@@ -1,6 +1,8 @@
 """The REST handler of `pods/log`: streams a container's log as plain text or over a WebSocket.
 
 The log comes through `PodStreams` from the agent on the pod's node. `assembly.py` registers the handler.
+A `RestCall` is an HTTP request with its parsed path (`target`) and its parsed `query`. For a missing
+parameter, the query's `text` returns "", `flag` returns False, and `number` returns None.
 """
 
 import base64

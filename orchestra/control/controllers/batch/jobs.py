@@ -3,6 +3,10 @@
 `plans/jobs.py` decides each *step*: the new status, and the pods to create and delete. This module performs
 the step. Every pod has the *tracking finalizer*, which keeps it in the store until the Job's status has
 counted its success or failure (see `plans/job_counts.py`).
+
+`OwnWrites.mutate` applies a function to the latest version of an object, and writes the result.
+`run_in_batches` makes writes concurrently, a limited number at a time, and stops after a batch with an error.
+`unless_gone` ignores the error of a write whose object has been deleted or replaced.
 """
 
 from collections import defaultdict
@@ -81,7 +85,7 @@ class JobsReconciler:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._clock = context.clock
         self._rng = context.objects.rng
-        # Makes this controller's writes, and remembers their revisions by Job for `wait_until_cached`.
+        # Makes this controller's writes. `wait_until_cached` waits until the informers show those for a Job.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         # Has the informers of Jobs (`owners`) and pods (`cache`), and queues a Job when it or one of its pods
         # changes. A Job `may_run_pods` while it has not finished and is not being deleted.

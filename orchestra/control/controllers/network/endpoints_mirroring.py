@@ -126,6 +126,7 @@ class MirroringReconciler:
                 return ReconcileResult(requeue_after_ns=wait_ns, cooldown_ns=wait_ns)
         # The Endpoints are built in steps, between which other tasks of the event loop can run.
         wanted = await run_time_sliced(endpoints_mirroring.build_endpoints(service, managed, endpoints))
+        # `cooldown_ns_for` is 0 for a few endpoints, and 50 ms for a thousand.
         cooldown_ns = _COOLDOWN_FACTOR * cooldown_ns_for(sum(len(each.endpoints) for each in managed))
         if wanted == endpoints:
             return ReconcileResult(cooldown_ns=cooldown_ns)
@@ -151,4 +152,5 @@ class MirroringReconciler:
                 limits = f"{subsets} subsets of {endpoints_mirroring.ADDRESSES_MAX} addresses"
                 message = f"Only {limits} get connections: write EndpointSlices for more"
                 self._recorder.record(endpoints, "Warning", "TooManyAddressesToMirror", message)
+        # `plan` returns the slices to create, to update and to delete, and `write_slices` makes these writes.
         await write_slices(self._writes, key, endpoints_mirroring.plan(wanted, slices))

@@ -102,6 +102,7 @@ async def _may_see(mark: pb.Mark, registry: Registry, permissions: CallerPermiss
 
 
 def _add_samples(samples: pb.Samples, packed: bytes) -> None:
+    """Decodes samples from the bytes in which a series stores them, and appends them to the response's."""
     columns = (
         samples.cores,
         samples.memory_bytes,
@@ -121,6 +122,7 @@ async def _busiest(
 ) -> list[pb.Consumer]:
     """Returns the workloads with the highest mean cpu usage in a time span."""
     found = []
+    # Without the pods, the subjects are the workloads, the nodes, the namespaces and the cluster.
     for subject in history.series.subjects(with_pods=False):
         kind, workload_namespace, name = subject
         if kind in _WORKLOADS and namespace in ("", workload_namespace):

@@ -83,6 +83,7 @@ class ProxyPolicies:
         if not isolating:
             return None
         which = "NetworkPolicy" if len(isolating) == 1 else "NetworkPolicies"
+        # A long list is cut short, as in `a, b, c and 7 more`.
         policy_names = abbreviated_list(isolating)
         text = f"No rule of the {which} {policy_names} lets the proxy reach port {port} of its pods."
         # BAD means that requests fail. Only users who may list the namespace's NetworkPolicies see the text.
@@ -102,6 +103,7 @@ class ProxyPolicies:
         """The source of the connection: a node's proxy, with the addresses that an ipBlock may allow."""
         # The state of the Ingress and Gateway controllers, or None if the cluster has had no routes yet.
         edge = self._sources.edge()
+        # These are the names of the nodes that run the proxy.
         proxy_nodes = [] if edge is None else edge.proxies.selected_nodes
         for name in proxy_nodes:
             node = self._informers.find(kinds.NODE, "", name)

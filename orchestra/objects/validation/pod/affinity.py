@@ -3,9 +3,10 @@
 `spec.py` calls it for each pod spec. PersistentVolumes and ResourceSlices use `validate_node_selector`.
 
 An error that is added to `errors.lenient` breaks a rule that Orchestra 0.4.0 did not enforce. It rejects only
-the writes that ask for exactly Kubernetes' validation, as REST requests do. Other writes get a warning, so
-that existing manifests keep working. `with_kubernetes_path` takes our path of a field, and the different path
-at which Kubernetes reports its errors. Each function in `names` checks one syntax.
+writes through Kubernetes' REST API. Writes through Orchestra's own gRPC API succeed with a warning, so that
+existing manifests keep working. `with_kubernetes_path` takes our path of a field, and the different path at
+which Kubernetes reports its errors. Each function in `names` checks one syntax, and `errors.check` applies
+such a function to a value and records its error.
 """
 
 from collections import Counter

@@ -5,9 +5,10 @@ in Kubernetes, a container may have no image: it then runs a program from its no
 
 `FieldErrors` collects the errors, like Kubernetes' field.ErrorList. Its checks return whether the value is
 valid, and `one_of` also accepts "" unless `optional=False`. An error added through `errors.lenient` breaks a
-rule that Orchestra 0.4.0 did not enforce. It rejects only strict writes, such as requests to the REST API;
-other writes get a warning, so that existing manifests keep working. `with_kubernetes_path(ours, theirs)`
-gives the path that Kubernetes reports for an error, where ours differs.
+rule that Orchestra 0.4.0 did not enforce. It rejects only writes through Kubernetes' REST API. Writes through
+Orchestra's own gRPC API succeed with a warning, so that existing manifests keep working.
+`with_kubernetes_path(ours, theirs)` gives the path that Kubernetes reports for an error, where ours differs.
+Each function in `names` checks one syntax, and `errors.check` applies such a function to a value.
 """
 
 from collections.abc import Mapping

@@ -110,8 +110,8 @@ def _name_of(request: Request) -> str:
 def _stores_metadata(request: Request) -> bool:
     """Whether a write can change the object's metadata.
 
-    A status write through the REST API (`strict`) can, as in Kubernetes. A status write through gRPC stores
-    only the status, so its caller may leave the rest of the object out.
+    A status write through Kubernetes' REST API, which sets `strict`, can. One through Orchestra's own gRPC
+    API stores only the status, so its caller may leave the rest of the object out.
     """
     return not request.subresource or request.write_options.strict
 

@@ -82,7 +82,7 @@ class ConfigurationSnapshot:
 
 
 class ConfigurationCache:
-    """Holds the newest snapshot that this master has read. All ObjectStores of the master share one cache.
+    """Holds the newest snapshot that this master has read, for all writes of API objects on this master.
 
     `store` is the etcd-like key-value store, in a wrapper that puts a deadline on each call.
     """

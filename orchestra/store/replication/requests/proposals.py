@@ -62,7 +62,8 @@ class PendingProposal:
     decoded: Command | None
     # The event loop's time at which it fails unless it has been applied.
     deadline: float
-    # If True, only this member may append it, as the leader of the current term. It is never forwarded.
+    # If True, only this member may append it, as the leader of the current term. It is never forwarded,
+    # because a later leader may decide otherwise: it may have renewed a lease that this command expires.
     once: bool
     # The term of the leader (perhaps this member) that it was sent to, or 0 while it is unsent.
     term: int = 0

@@ -145,6 +145,7 @@ def for_container(config: ProcessConfig, *, own_terminal: bool) -> Stdio:
     config["env"] = {"TERM": "xterm", **config["env"]}
     if not own_terminal:
         return _terminal(rows=0, columns=0, root="")
+    # This tells the forked child to call `use_own_terminal` once it is in the container's root directory.
     config["own_terminal"] = True
     outer, inner = (each.detach() for each in socket.socketpair())
     return Stdio((inner, inner, inner), [outer])

@@ -8,6 +8,10 @@ the agent's, the agent's limits apply to pods too. But v2 forbids children with 
 processes. So there the node's cgroup is at the top of the hierarchy, unless systemd has delegated the agent's
 cgroup. In that case the agent's processes move to a leaf beside the node's cgroup.
 
+`cgroupfs` reads and writes the cgroups' files. Its `make` creates a cgroup and any missing parents, and its
+CONTROLLERS are those of v1 in which every container gets a cgroup. `device_rules` restricts a cgroup to a
+list of devices: with a BPF program in v2, and with devices.allow in v1.
+
 Source: the kernel's Documentation/admin-guide/{cgroup-v1,cgroup-v2}.
 """
 

@@ -18,10 +18,11 @@ While many nodes are lost, they are *cut off*: their pods are removed from all E
 to the pods. A pod that is about to be deleted is then not marked as unready first, which halves the writes
 before its replacement.
 
-Pods that must never run twice are fenced (`objects.pods.fencing`). An agent holds a *lease*, which is renewed
-by each of its heartbeats that the master confirms. A pod that *needs a lease* is stopped by its own agent
-when that lease expires, and is evicted only after that. A *pinned* pod has its data on its node, and is never
-evicted from a lost node.
+Pods that must never run twice, such as those of StatefulSets, have an annotation that protects them in one of
+two ways (`objects.pods.fencing`). A pod that *needs a lease* runs only while its agent holds a *lease*, which
+is renewed by each of the agent's heartbeats that the master confirms. The agent stops the pod when the lease
+expires, and the pod is evicted only after that. A *pinned* pod has its data on its node, and is never evicted
+from a lost node.
 
 All times are monotonic, except for `wall_ns`.
 Source: Kubernetes' pkg/controller/nodelifecycle and tainteviction.
@@ -266,6 +267,7 @@ def _evictions(observed: NodeObserved, now_ns: int) -> tuple[tuple[Eviction, ...
     if observed.agent is AgentState.SHUTTING_DOWN:
         if observed.shutdown is None:
             return (), None
+        # Ordinary pods are evicted first, and critical pods after them or at their deadline.
         evicted = pods_to_evict(observed.pods, observed.shutdown, now_ns)
         return tuple(Eviction(pod, force=False, grace_s=grace_s) for pod, grace_s in evicted), None
     lost = observed.agent is AgentState.LOST

@@ -73,7 +73,8 @@ class PodSecurity(LookupPlugin[core.Pod]):
             # `run_pure_step` runs the check in a thread if the pod is large.
             if violated := await request.run_pure_step(partial(violations, pod, level)):
                 raise request.forbidden(f"violates {violated}")
-            # CONFINED is the annotation that records the enforced level.
+            # CONFINED is the annotation that records the enforced level. The pod's node then hides its own
+            # files from the pod.
             pod.metadata.annotations[CONFINED] = level
 
 
