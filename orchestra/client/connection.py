@@ -379,8 +379,8 @@ class Attempts:
         # These three are times of the event loop's clock. None means no limit.
         self._deadline = None if seconds is None else now + seconds
         self._give_up_at = None if retry_seconds is None else now + retry_seconds
-        # It replaces `_give_up_at` once a master has answered, because the masters may then be electing a
-        # leader.
+        # Once a master has answered, this limit applies in place of `_give_up_at`, because the masters may
+        # then be electing a leader.
         self._give_up_at_if_answered = self._give_up_at
         if retry_seconds is not None and addresses > 1:
             self._give_up_at_if_answered = now + max(retry_seconds, ELECTION_SECONDS)

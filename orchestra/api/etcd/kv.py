@@ -7,7 +7,7 @@ The store's `machine` is its Raft state machine, which holds the keys and leases
 
 The functions `range_of`, `put_of`, `delete_of` and `txn_of` convert etcd's requests to the store's types. An
 encoded response is the encoded header field followed by the other encoded fields. Large responses are built
-in a thread, in which "encoding" is the name of the queue where they wait for their turn.
+in a thread. They are built one at a time, because their calls all name the same queue, "encoding".
 """
 
 from collections.abc import Iterable
@@ -135,7 +135,10 @@ class KvService:
 
     @with_encoded_requests
     async def txn(self, data: bytes) -> bytes:
-        """Takes the encoded request, and returns the encoded response."""
+        """Takes the encoded request, and returns the encoded response.
+
+        Its writes skip admission, so `rules.py` lets only a cluster-admin write objects in a transaction.
+        """
         # Before the first compaction the store has 0 here, while etcd has -1 (NEVER_COMPACTED).
         compacted = self._store.machine.compact_revision or NEVER_COMPACTED
         txn = txn_of(decode_request(pb.TxnRequest, data), compacted)

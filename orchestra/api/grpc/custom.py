@@ -46,7 +46,8 @@ T = TypeVar("T")
 class CustomRepresentation(ObjectRepresentation):
     """The representation of one served version of a custom kind, for one request.
 
-    Writes are validated strictly, exactly as Kubernetes would validate them.
+    Writes are validated exactly as Kubernetes would validate them. For built-in kinds this service is more
+    lenient: it stores an object that Orchestra 0.4.0 accepted and Kubernetes rejects, and returns a warning.
     """
 
     version: CustomVersion

@@ -2,6 +2,9 @@
 
 It also lists and removes that registry's images, for `orchestra image` with --masters. A reference to such an
 image has no host.
+
+A `Session` is one run of a command, and its `gather` awaits several requests and returns their results. A
+FormatError means that a digest or an image manifest breaks the OCI specification.
 """
 
 from collections.abc import Sequence

@@ -57,7 +57,7 @@ def _drop_rules(schema: Any) -> None:
 
 def violations_in(schema: CustomSchema, obj: ParsedObject) -> list[Violation]:
     """Validates a new object as the server would. If it has unknown fields, only those are returned."""
-    # The steps below change the JSON in place, so they get a deep copy.
+    # `manifest_of` returns the object as parsed JSON. The steps below change that, so they get a deep copy.
     data = clone(manifest_of(obj))
     # Pruning removes unknown fields, which it reports with the reason UNKNOWN, and some malformed ones.
     problems = schema.prune(data)

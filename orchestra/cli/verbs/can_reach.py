@@ -60,6 +60,7 @@ async def _can_reach(session: Session) -> int:
     elif not session.options.quiet:
         # `printable` escapes the characters with which an object's content could control the terminal.
         session.write(printable(report_text(outcomes, cluster.notes)))
+    # The other answers are "no", "partly" (only some paths are allowed) and "unknown".
     return 0 if overall_answer(outcomes) == "yes" else 1
 
 

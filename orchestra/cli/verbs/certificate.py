@@ -1,7 +1,8 @@
 """Implements `orchestra certificate approve` and `deny` for CertificateSigningRequests, as in kubectl.
 
-The verb's other subcommands concern the HTTPS certificates of Ingresses and Gateways, and have their own
-module.
+The other subcommands of `orchestra certificate` concern the HTTPS certificates of Ingresses and Gateways, and
+have their own module. A `Session` is one run of a command, with its arguments and its API client.
+`ChangePrinter` prints the result for each object.
 """
 
 import time

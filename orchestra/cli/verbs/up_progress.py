@@ -1,8 +1,8 @@
 """Prints the progress of `orchestra up`, and stops its local cluster at the end.
 
 `orchestra up` runs a whole cluster on this machine, as child processes. While idle, the command frees its
-memory by replacing itself with a tiny waiting program, which later executes `up_resume.py`. Both `up.py` and
-`up_resume.py` use this module.
+memory by replacing itself with a tiny waiting program. When a signal arrives or a child exits, that program
+executes `up_resume.py`, which continues the command. Both `up.py` and `up_resume.py` use this module.
 """
 
 import os

@@ -54,7 +54,8 @@ class Inbox:
     clock: Clock
     # Records which agents are connected, for the node lifecycle controller.
     liveness: Liveness
-    # Tells a crashed agent, whose pods still run, from a lost machine. It waits a moment for the agent.
+    # Tells a crashed agent, whose pods still run, from a lost machine. After a stream has broken, the node is
+    # reported as lost only if neither its spawner nor a new agent calls within a short time.
     crash_detector: CrashDetector
     # Sends the masters' addresses and the heartbeat interval when they change.
     welcomes: WelcomeSender
@@ -106,6 +107,7 @@ class Inbox:
             if version is not None:
                 self._applied(session, version)
         elif kind == "goodbye":
+            # The agent is about to end its session on purpose, either to stop or to restart.
             goodbye = message.goodbye
             self.liveness.mark_leaving(node)
             if goodbye.restarting:
@@ -148,12 +150,14 @@ class Inbox:
         session.heartbeat = heartbeat
         # The heartbeat has the free space of the node's data directory.
         self.resources.record_heartbeat(session, heartbeat)
-        # The agent has answered a request to test its connection to every master.
+        # For the cluster's status, this master may ask agents to test their connections to every master. The
+        # task that asked waits for the event `has_tried_masters`, and this heartbeat has the agent's answer.
         if heartbeat.tried_masters and session.has_tried_masters is not None:
             session.has_tried_masters.set()
         self.liveness.heartbeat(session.node, self.clock.monotonic_ns())
         self.welcomes.send_if_changed(session)
         self._renew_lease(session)
+        # An agent asks for a digest of its pods by sending the id under which it is to be issued.
         if heartbeat.receipt_id:
             self.receipts.issue(session, heartbeat.receipt_id)
         # Stops the task that stores the node's pod statuses, if it is idle. The next report restarts it.

@@ -6,8 +6,8 @@ fact. The script needs neither Python nor root, changes nothing, and omits the f
 
 The fact `elf` is the start of the ELF header of /bin/sh, which shows the architecture of the user space.
 
-Its first argument is the value of SSH_CONNECTION, which sudo does not pass on. The others are the folders
-whose file systems are to be measured.
+The script's first argument is the value of SSH_CONNECTION, which sudo does not pass on. The others are the
+folders whose file systems are to be measured.
 """
 
 FACTS_SCRIPT = r"""

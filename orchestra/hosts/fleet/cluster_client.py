@@ -9,7 +9,7 @@ that leads that group. An "agent" runs a node. A host's master and its node have
 A ListedMaster is one row of `orchestra member list`.
 
 Each wait passes a function `why_not` to `poll_until_ok`. It returns what is still wrong, or "" to end the
-wait.
+wait. When the time is up, `poll_until_ok` raises OrchestraError with the last such text.
 """
 
 import asyncio

@@ -16,8 +16,9 @@ Among the exported names:
 - AUTHORIZER and RESOURCE_CHECK are the CEL types of Kubernetes' `authorizer` variable and of its checks on
   resources. An `Authorizer` answers an `AccessCheck` with an `AccessDecision`.
 - CALL_COST_MAX limits one expression (`CostLimitExceeded`), and REQUEST_COST_MAX all expressions of one
-  object or admission policy together (`OutOfBudget`). QUICK_COST is a budget that is small enough for the
-  event loop. Cost estimates assume that a value without a size limit in its schema has REQUEST_BYTES_MAX.
+  object or admission policy together (`OutOfBudget`). Code on the event loop first evaluates with the small
+  budget QUICK_COST, and repeats the evaluation in a thread if that is not enough.
+- Cost estimates assume that a value without a size limit in its schema has REQUEST_BYTES_MAX bytes.
 - `escape` returns the name by which expressions refer to a property of a schema.
 - `Optional` is CEL's optional value, and NONE the empty one. `Lazy` is an object whose fields are computed at
   their first use.

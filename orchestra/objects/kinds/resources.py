@@ -120,7 +120,10 @@ class Resource:
 
     @property
     def is_slow_to_load(self) -> bool:
-        """Whether a large custom schema has yet to be compiled, which the next decode or write will do."""
+        """Whether a large custom schema has yet to be compiled, which the next decode or write will do.
+
+        Callers then do that work in a thread, so that it does not block the event loop.
+        """
         return False
 
     def adopt(self, obj: ObjectT) -> ObjectT:

@@ -44,8 +44,7 @@ class CsiDriverStrategy(Strategy[storage.CSIDriver]):
     def set_defaults(self, obj: storage.CSIDriver) -> None:
         spec: Any = obj.spec
         for flag in _FLAGS:
-            # Each absent flag gets its default, which is true only for attachRequired. Despite its name,
-            # `set_if_absent` also sets booleans.
+            # Each absent flag gets its default, which is true only for attachRequired.
             set_if_absent(spec, flag, flag == "attachRequired")
         if not spec.HasField("fsGroupPolicy"):
             spec.fsGroupPolicy = "ReadWriteOnceWithFSType"

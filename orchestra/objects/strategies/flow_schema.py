@@ -37,7 +37,8 @@ _SUBJECT_FIELDS = {"Group": "group", "ServiceAccount": "serviceAccount", "User":
 class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
     """The strategy for FlowSchemas."""
 
-    # A write of the `status` subresource through the REST API updates no field of the metadata.
+    # A write of the `status` subresource through the REST API updates no field of the metadata. Writes
+    # through Orchestra's own gRPC API ignore this attribute.
     metadata_writable_via_status = ()
     columns = ("NAME", "PRIORITYLEVEL", "MATCHINGPRECEDENCE", "DISTINGUISHERMETHOD", "AGE", "MISSINGPL")
     docs = FLOW_CONTROL_DOCS

@@ -32,7 +32,9 @@ from orchestra_agent.network.ingress.manifest import RELAY_SOCKETS_PATH
 
 
 class RelayController:
-    """Configures the relay, with the same methods as `HAProxyController`. It uses only the listeners.
+    """Configures the relay, for which only the listeners of a `DesiredConfig` matter.
+
+    It has the same methods as `HAProxyController`, which configures the ingress proxy.
 
     `folder` is for the relay's files, `program` is the command that runs HAProxy, and `version` is HAProxy's.
     """
@@ -50,7 +52,8 @@ class RelayController:
     async def apply(self, desired: DesiredConfig) -> dict[str, str]:
         """Writes the files, and reloads a running HAProxy if they have changed. Raises: ProxyError, OSError.
 
-        The result is always empty. For the proxy, it has the routing rules that were rejected.
+        The result is always empty, because the relay has no routing rules. `HAProxyController.apply` returns
+        the reason for each rule or certificate that it has left out.
         """
         text = "".join(_configuration(desired))
         # The stamp identifies the configuration. It is stored in a map, where a running HAProxy can be asked
@@ -72,11 +75,11 @@ class RelayController:
             return False
 
     async def is_using(self, endpoints: frozenset[Address]) -> bool:
-        """Returns False, since the relay has no endpoints."""
+        """Whether a request to one of these pod addresses is in progress. The relay never connects to any."""
         return False
 
     async def counters(self) -> RequestCounters | None:
-        """Returns None, since the relay sees no requests."""
+        """Returns None in place of the counts of HTTP requests, since the relay only forwards TCP."""
         return None
 
 

@@ -1,6 +1,6 @@
 """Checks whether this node supports a pod's operating system, isolation, AppArmor profiles and sysctls.
 
-The pod's worker (`pods/worker.py`) calls this before it starts the pod, and rejects the pod otherwise.
+The pod's worker (`pods/worker.py`) calls this before it starts the pod, and rejects the pod if a check fails.
 
 Nodes differ in what they support. The node agent may run as root or as an unprivileged ("ordinary") user, its
 containers may get Linux namespaces or be plain processes, and the node may have no pod network.

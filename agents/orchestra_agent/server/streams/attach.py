@@ -5,7 +5,8 @@ attach, and a slow client delays no other. While a client is attached, the spawn
 writes even partial lines to the log at once. The input goes to the container's stdin or terminal.
 
 A `PodWorker` runs one pod. A container has a name in the pod's manifest (`container`), and another in the
-runtime (`name`).
+runtime (`name`). Its state `is_active` while it is starting, running or stopping. A `StreamCall` is the gRPC
+stream that leads to the client. Its `receive` starts a task that passes each incoming message to a function.
 """
 
 import contextlib

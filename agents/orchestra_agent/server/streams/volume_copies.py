@@ -46,6 +46,7 @@ def why_unsafe(command: CopyCommand, catalog: VolumeCatalog, node: str) -> str:
     """Returns why the command is not safe on this node at present, or "" if it is safe."""
     volume = catalog.volumes.get(command.volume)
     # The catalog is current once a master has sent its complete list. Until then it may come from the disk.
+    # `command.revision` is the volume's resourceVersion that the node must have seen before it acts.
     if volume is None or not catalog.is_current or int(volume.metadata.resourceVersion) < command.revision:
         return "the node has not heard of the volume's last change"
     # A volume is marked for erasure after a user has deleted it or its claim.

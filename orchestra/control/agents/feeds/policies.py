@@ -60,6 +60,7 @@ class PolicyFeed:
         self._endpoints = informers.of(ENDPOINTS)
         self._sessions = sessions
         self._release = release
+        # Besides others, the owner of this feed waits for these informers when it needs current data.
         self.informers = (self._policies, self._namespaces, self._endpoints)
         # The model. It is None while the cluster has no policies.
         self._model: NodePolicyTracker | None = None
@@ -210,6 +211,7 @@ class PolicyFeed:
                 await asyncio.sleep(1)
                 self._changed_pods = pods | self._changed_pods
                 self._reset_model()
+                # Closing its outbox ends a session. The agent then reconnects, and gets its policies again.
                 for session in self._sessions:
                     session.outbox.close(Unavailable("the master has lost track of policies: dial again"))
                 continue
@@ -304,4 +306,5 @@ class PolicyFeed:
             sent = agent.Order(object=agent.OrderedObject(policy=update.piece), removed=update.removed)
             entry = agent.Orders(orders=[sent]).SerializeToString()
             for session in sessions:
+                # The update replaces a queued one that has the same key.
                 session.outbox.push_ahead(update.key, entry)

@@ -57,7 +57,8 @@ class ResourceFeed:
         """Records the free space of a newly connected agent, and queues its NodeResources."""
         if session.follows_resources:
             self.capacity.record_free_bytes(session.node, register.disk_free_bytes)
-            # Marks the node as one that reports its folders, and keeps any earlier measurements.
+            # Without a record of its folders, a node counts as having unlimited space in them. So record an
+            # empty one until the agent's first report, unless there are earlier measurements.
             self.capacity.record_folder_sizes(session.node, self.capacity.folder_sizes(session.node) or {})
             self._send(session)
 

@@ -152,7 +152,8 @@ class AggregatedApis:
         """Deletes all objects of a namespace from aggregated servers.
 
         With `from_servers_in_namespace`, only the servers whose Service is in that namespace are called.
-        Without it, only the other servers are.
+        Without it, only the other servers are. The namespace controller calls the former while their pods
+        still run, and the latter once the namespace's pods are gone.
         """
         result = NamespaceDeletionResult({}, [], [])
         # The group and the plural of each handled resource, which may be served in several versions.

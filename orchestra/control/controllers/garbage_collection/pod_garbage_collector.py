@@ -4,10 +4,11 @@ An agent is Orchestra's kubelet. `plans/pod_garbage_collector.py` has the rules.
 
 A *fenced* pod, such as one of a StatefulSet, must never run twice at once, so it stays in the store until it
 has certainly stopped. Most fenced pods are killed by their agent when the node's lease expires, and can be
-removed after that. A *pinned* pod is a fenced pod whose termination only its agent can confirm.
+removed after that. A *pinned* pod is a fenced pod whose termination only its agent can confirm. This
+controller only marks such a pod as deleted, and leaves it in the store.
 
 `delete_options` makes a pod's uid the precondition of a delete, and `unless_gone` ignores that a write fails
-because the pod is gone or replaced.
+because the pod is gone or replaced. `run_in_batches` runs writes concurrently, a limited number at a time.
 """
 
 from functools import partial

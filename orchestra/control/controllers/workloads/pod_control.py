@@ -137,7 +137,7 @@ class PodControl:
                 owner, "Warning", "FailedDelete", failure_message("delete", owner, pod, error)
             )
             raise
-        # It is None if the pod no longer existed.
+        # `unless_gone` has returned None if the pod no longer existed.
         if deleted is None:
             return
         last_state, is_gone_from_store = deleted

@@ -342,12 +342,14 @@ class CertificateIssuer:
         """Plans an ACME order, and starts its task if the order is due."""
         assert self._orders is not None
         settings = self._orders.settings
+        # The stored state of the orders at this ACME server, such as their back-offs.
         records = self._orders.records
         # `is_limited` is whether orders have to stay within Let's Encrypt's rate limits.
         wanted = WantedCertificate(*key, hosts, settings.directory, self._read(key)[1], settings.is_limited)
         self.wanted[key] = wanted
         if key in self._retried:
             self._retried.discard(key)
+            # Ends the back-offs of the Secret and of its hosts. Rate limits still apply.
             await self._orders.end_waits(wanted)
         decision = plan.plan_order(wanted, records, records.now())
         if decision.order and key not in self._ordering:

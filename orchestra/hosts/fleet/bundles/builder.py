@@ -109,6 +109,7 @@ class BundleBuilder:
     async def _build(self, platform: HostPlatform, has_python: bool) -> Bundle:
         source = await self._get_source()
         with self._workspace() as workspace:
+            # This is the part with a downloaded Python, if the host needs one.
             python = "" if has_python else await pythons.python_for(platform, source.version, workspace)
             libraries = await wheels.pack_libraries(source, platform, workspace)
             # Bytecode is included if the platform's Python can run what this process compiles. Only then does
@@ -118,6 +119,7 @@ class BundleBuilder:
             if not code.exists():
                 scratch_file = workspace.new_path()
                 await asyncio.to_thread(pack, scratch_file, source.files, platform.runs_local_bytecode)
+                # The cache keeps at most CACHED_ARCHIVES_MAX archives of Orchestra's code.
                 workspace.add_to_cache(scratch_file, code, CACHED_ARCHIVES_MAX)
         return Bundle(platform, BundlePart(source.release, code), libraries, python)
 

@@ -1,9 +1,9 @@
 """Finds mistakes in pod specs that are valid, but will not work as their author probably expects.
 
 The strategies (the API's rules for each kind) of Pods and workloads return these warnings, and the API and
-the command line show them. A warning is a `Violation` too: a field's path and a message. The API shows only
-the message of a `WarningWithoutPath`, as Kubernetes does. The functions `restrictions.ignored_*` yield the
-settings that Kubernetes honors and Orchestra ignores.
+the command line show them. Like a validation error, a warning is a `Violation`: a field's path and a message.
+The API shows only the message of a `WarningWithoutPath`, as Kubernetes does. The functions
+`restrictions.ignored_*` yield the settings that Kubernetes honors and Orchestra ignores.
 
 Source: Kubernetes, pkg/api/pod/warnings.go.
 """
@@ -55,7 +55,8 @@ def template_warnings(template: core.Pod | core.PodTemplateSpec, path: str) -> I
     yield from deprecated_annotation_warnings(template, f"{prefix}metadata.annotations")
     for key, warning in restrictions.ignored_annotations(template):
         yield Violation(f"{prefix}metadata.annotations[{key}]", warning)
-    # The encoding replaces the token volume's random name, so that all pods of a template have equal bytes.
+    # The encoding replaces the random name of the volume with the ServiceAccount's token (kube-api-access-…),
+    # so that all pods of a template have equal bytes.
     data = encode_for_cache(template.spec)
     if len(data) > _CACHED_BYTES_MAX or _has_warnings(data):
         yield from _spec_warnings(template.spec, f"{prefix}spec")

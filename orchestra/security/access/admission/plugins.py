@@ -2,7 +2,8 @@
 
 `master/security.py` installs them in the `ObjectStore` that serves the APIs. They find the caller in the
 context variable `CALLER`. The `Gate` is the master's access control, and provides its authorizer, limits and
-audit log. A right is one verb on one resource, expressed as `Attributes`.
+audit log. A right is one verb on one resource, expressed as `Attributes`. A user `is_superuser` if it is in
+the group system:masters. Its `node` is the node's name if the user is a node's agent, and otherwise "".
 
 A plugin's class attributes, or its method `wants`, select the writes that it sees. `mutate` runs in the
 mutating phase of admission, and `admit` in the validating phase. `request.run_pure_step` runs a function

@@ -97,8 +97,9 @@ class AuditLog:
     ) -> None:
         """Queues the event for one call, or counts it as lost if the queue is full.
 
-        `source` is the caller's HOST:PORT, and `code` the name of the gRPC status code, or "" for a stream
-        that is just beginning. `extra_fields` are added to the event.
+        `method` is the call's path, and `source` the caller's HOST:PORT. `effective_user` is the user that
+        `user` impersonates, or else `user` itself. `code` is the name of the gRPC status code, or "" for a
+        stream that is just beginning. `extra_fields` are added to the event.
         """
         if self.level == NONE:
             return

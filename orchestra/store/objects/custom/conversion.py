@@ -92,7 +92,7 @@ class Converter:
     ) -> "list[custom.CustomObject]":
         """Calls the conversion webhook to convert objects to the version `form`. Raises: InternalError."""
         webhook = form.definition.webhook
-        # Its `request` encodes the body to send, and its `converted` takes the objects out of the response.
+        # `review.request` encodes the body to send, and `review.converted` extracts the response's objects.
         review = ConversionReview(
             webhook.conversionReviewVersions, self._new_uid(), objects, form.api_version
         )

@@ -3,6 +3,9 @@
 Decoding is the main cost of a selector, so it is avoided in two ways. An object whose bytes lack a string
 that the selector requires cannot match. And `BulkFilter` evaluates the selector on "excerpts": the encoded
 object cut down to the fields that the selector reads.
+
+The store works like etcd. A `KeyValue` is one of its entries, whose `value` is an encoded object. A `Compare`
+is a precondition of a transaction.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence

@@ -1,9 +1,10 @@
 """Informs the master that only the agent has died, and that its containers keep running.
 
 To the master, a dead agent and a dead machine look the same: the agent's stream ends. The spawner (the parent
-of all containers) outlives the agent, so it makes a gRPC call that reports the difference, and holds it open
-until an agent is back. If the machine goes down after all, that call breaks too. The agent encodes the call
-in advance, as bytes of HTTP/2, because the spawner has no gRPC library.
+of all containers) outlives the agent, so it makes a gRPC call that reports the difference. The master then
+waits for a new agent instead of replacing the node's pods. If the master supports it, the call is held open
+until an agent is back, so that it breaks if the machine goes down after all. The agent encodes the call in
+advance, as bytes of HTTP/2, because the spawner has no gRPC library.
 """
 
 from __future__ import annotations
