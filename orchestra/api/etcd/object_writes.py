@@ -21,7 +21,7 @@ from orchestra.store.objects import ObjectStore
 
 
 class ObjectWrites:
-    """Its methods take keys under /registry/, and raise ApiError.
+    """Writes objects for callers of etcd's API. The methods take keys under /registry/, and raise ApiError.
 
     gate: the master's access control, which also has the encryption keys.
     objects: the ObjectStore that serves API requests, including the admission plugins that check the caller.

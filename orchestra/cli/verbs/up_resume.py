@@ -29,7 +29,8 @@ from orchestra.hosts.local.resumable import ResumableCluster
 async def _resume(state: SavedState, stop: asyncio.Event) -> int:
     # The signals were blocked across the exec, so that none was lost before its handler existed.
     unblock_stop_signals()
-    # `began` is the time at which `up` was started. `progress.say` prints a line for the user.
+    # `began` is when `up` was started, on the monotonic clock. `progress.say` prints a line for the user,
+    # with the seconds since then.
     progress = ProgressPrinter(state["began"])
     cluster = ResumableCluster.resumed(state["cluster"], progress.say)
     # This runs the cluster until `_maintain` ends, then stops it and prints the outcome. It passes
@@ -43,7 +44,8 @@ async def _maintain(
     """Supervises the cluster until it is stopped or fails, and hibernates again when it is idle."""
     work = [hibernate_when_idle(cluster, haproxy, stop, began=state["began"], verbosity=state["verbosity"])]
     if state["awaits_route"]:
-        # HAProxy is downloaded only once the cluster has its first Ingress or Gateway route.
+        # HAProxy is downloaded only once the cluster has its first Ingress or Gateway route, and it has had
+        # none so far.
         work.append(_provide_haproxy(cluster, haproxy))
     await first_of(stop.wait(), cluster.failed.wait(), *work)
     # `failed` is set when the masters (the control plane's processes) do not start.

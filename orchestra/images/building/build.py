@@ -446,7 +446,8 @@ def _config(
         **inherited,
         # Otherwise Python's output reaches `orchestra logs` only when a buffer is full.
         "Env": [f"{name}={value}" for name, value in {"PYTHONUNBUFFERED": "1", **variables}.items()],
-        # BUILT_BY marks the image as one of `orchestra push`.
+        # BUILT_BY marks the image as built by `orchestra push`. Nodes then tell its program where to listen,
+        # in the environment variables HOST and PORT.
         "Labels": string_map(inherited, "Labels") | {labels.BUILT_BY: labels.PUSH} | needs_labels,
     }
     if command:

@@ -93,7 +93,8 @@ class Child:
         """Serves the connections that arrive on `connections`, until the parent calls `stop`."""
         backend = self._backend
         startup = self._startup
-        # `assemble` creates the components of a master's process, such as its API server.
+        # `assemble` creates the components of a master's process, such as its API server. `started_seconds`
+        # is the Unix time at which the parent started.
         async with assemble(
             backend, self._live, loop_monitor, started_seconds=startup.started_seconds, is_parent=False
         ) as parts:
@@ -103,7 +104,8 @@ class Child:
             parts.port = startup.port
             # Actors are the background tasks that a supervisor runs and restarts.
             parts.parent_actors = lambda: backend.state.actors
-            # It returns whether this is the master's first term as the leader since a graceful stop.
+            # The controllers call this to learn whether this is the first term of leadership after a graceful
+            # stop of all masters. If so, they assume that an absent node was shut down, and has not crashed.
             parts.consume_planned_stop = backend.election.consume_planned_stop
             # This is the built-in image registry. The parent tracks its uploads, since each request of an
             # upload may reach a different child.
@@ -157,8 +159,11 @@ class Child:
             # `names` returns the names of all masters. With only one, there is no other to turn to.
             if self._silent_intervals == _REDIRECT_INTERVALS and len(backend.names()) > 1:
                 log.warning(_PARENT_SILENT)
+                # This marks the master as cut off from the others. It then ends its clients' watches, and
+                # refuses the calls of clients that know other masters.
                 backend.contact.set_problem(_PARENT_SILENT)
             elif self._silent_intervals == _STEP_DOWN_INTERVALS and len(backend.names()) > 1:
+                # Setting this event ends the current term of leadership, which stops the controllers.
                 backend.election.leadership_uncertain.set()
                 # None means that no leader is known.
                 backend.election.update(None)

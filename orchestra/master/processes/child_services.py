@@ -90,8 +90,9 @@ class ParentService(StoreService):
     async def wait_for_term(self) -> tuple[Sequence[Compare], bool]:
         """Waits until this master leads, in a term of leadership that no control plane has used yet.
 
-        Returns the comparisons that fence the term's writes, and whether the term is the first after a
-        graceful stop of all masters.
+        Returns two things. The first is the comparisons that the child adds to each of its transactions, so
+        that they fail once the term is over. The second is whether the term is the first after a graceful
+        stop of all masters. The controllers then assume that an absent node was shut down, and not crashed.
         """
         await asyncio.shield(self.is_ready)
         self._term = await self._parent.wait_for_unused_term()

@@ -18,7 +18,7 @@ _INLINE_STEPS_MAX: Final = 30_000
 
 
 class TooManySteps(Exception):
-    """A validation has exceeded its full budget of steps."""
+    """A validation has exceeded its full budget of steps. The caller reports the object as invalid."""
 
 
 class ValidationBudget:

@@ -3,9 +3,10 @@
 A Node is a machine of the cluster. It is registered by its agent, which is Orchestra's counterpart of the
 kubelet. The base class in `strategy.py` documents each attribute and hook of a strategy.
 
-A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
-a warning, because Orchestra 0.4.0 accepted such objects. `errors.with_kubernetes_path(ours, theirs)` returns
-a view of `errors` that also records the field path that Kubernetes reports, where ours differs.
+A violation that is added to `errors.lenient` rejects a write through the Kubernetes REST API. A write through
+Orchestra's own gRPC API succeeds with a warning, because Orchestra 0.4.0 accepted such objects.
+`errors.with_kubernetes_path(ours, theirs)` returns a view of `errors` that also records the field path that
+Kubernetes reports, where ours differs.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -99,6 +99,7 @@ class RoleBindingStrategy(Strategy["RoleBindingLike"]):
         ]
 
     def describe(self, out: Description, obj: "RoleBindingLike", related: Sequence[ApiObject]) -> None:
+        """Writes the text of `orchestra describe` to `out`. `level` is the depth of indentation."""
         out.metadata(obj.metadata)
         out.line("Role:")
         out.field("Kind", obj.roleRef.kind, level=1)

@@ -35,7 +35,8 @@ class SpawnerDecisions(TypedDict):
     cgroup_namespace_fd: int
     # Whether the image and the volumes are mounted with nodev, because no cgroup restricts devices.
     no_devices_in_volumes: bool
-    # The spawner's directory in /proc, if mounts propagate in a volume of the container. Otherwise "".
+    # The spawner's directory in /proc, if mounts propagate in a volume of the container. Otherwise "". The
+    # child opens a volume with Bidirectional propagation in the mount namespace that it finds there.
     spawner_proc: str
     # Whether the child creates its terminal itself, in the container's /dev/pts.
     own_terminal: bool

@@ -94,7 +94,8 @@ class PodMeter:
             report = wire.UsageReport(id=request.id)
             if request.detail in (metrics.RATES, metrics.SUMMARY):
                 report.pods.extend(await self.measure())
-                # Adds each pod's peak memory usage, which is read below the agent's top cgroup directory.
+                # Adds each pod's peak memory usage from its cgroup. `cgroup_folders` returns the directories
+                # that contain the cgroups of all pods.
                 add_peaks(report.pods, await self.runtime.cgroup_folders())
             # These modules are imported lazily, to keep an agent small that is never asked for them.
             if request.sockets_of:

@@ -85,13 +85,15 @@ def _send(command: CopyCommand, home: VolumeHome, frames: FrameStream, pause: Pa
     # Pods write only to the data folder, so the other folders need no pause.
     if command.source != DATA_FOLDER:
         pause = contextlib.nullcontext
-    # Without a target the receiver keeps only a draft, which need not be consistent.
+    # A transfer without a target is only a preparation: the receiver keeps the draft, so that a later
+    # transfer has less to send. That draft need not be consistent, so the pods are not paused.
     return send_tree(frames, source, home.hashes(source), pause if command.target else None)
 
 
 def _receive(command: CopyCommand, home: VolumeHome, frames: FrameStream) -> None:
     draft = home.open_draft()
     try:
+        # `disk_budget` stops the transfer before the free space falls to the node's eviction thresholds.
         checksum = receive_tree(frames, draft, home.hashes(draft), home.disk_budget)
     except NoSpaceForCopy:
         home.drop_draft()

@@ -49,7 +49,8 @@ def provide_empty_dir(
 ) -> None:
     """Makes the directory if it is missing, and sets its mode and group.
 
-    `group` is the pod's fsGroup, or -1 if it has none. Raises: VolumeFailure, OSError.
+    `group` is the pod's fsGroup, or -1 if it has none. `is_sticky` adds the sticky bit to the default mode.
+    Raises: VolumeFailure, OSError.
     """
     if source.medium not in ("", MEMORY):
         raise VolumeFailure(f'emptyDir: medium "{source.medium}" is not supported: use "" or Memory')
@@ -65,8 +66,9 @@ def memory_limit(source: core.EmptyDirVolumeSource, pod: core.Pod, node: NodeFac
     """Returns the size limit of a volume in memory, in bytes, or 0 if it has none.
 
     It is the lesser of the volume's sizeLimit and the pod's memory limit. Without a pod-level limit, the sum
-    of the containers' limits counts, if each container has one. With `node` it follows the kubelet's rule,
-    which also considers init containers and the node's allocatable memory.
+    of the containers' limits counts, if each container has one. The caller passes `node` if
+    `follows_kubelet_defaults` is true. The kubelet's rule then applies, which also considers init containers
+    and the node's allocatable memory.
     """
     limits = [parse_quantity(source.sizeLimit.string).value()] if source.sizeLimit.string else []
     amounts = [container.resources.limits for container in pod.spec.containers]

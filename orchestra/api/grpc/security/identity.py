@@ -111,7 +111,8 @@ class IdentityService:
             yield pb.Certificate()
             return
         # `authorities_version` identifies the current CA certificates, and `request.version` those that the
-        # node has. If the node is up to date, that is recorded in its credential.
+        # node has. If the node is up to date, that is recorded in its credential, so that the cluster's
+        # security status can list the nodes that are not.
         if request.version == authorities_version(keys.trust):
             await self._credentials.confirm_version(credential.id, request.version)
         await keys.wait_until(lambda: keys.has_keyring and request.version != authorities_version(keys.trust))
@@ -214,7 +215,8 @@ class IdentityService:
         from orchestra.control.controllers.auth.service_accounts import create_default_account
 
         # The first pod of a new namespace may come before the controller has created the account.
-        # `guarded(())` writes with the master's own rights.
+        # `guarded(())` returns a store for the master's own writes, which skips the admission plugins that
+        # check the caller.
         await create_default_account(self._objects.guarded(()), namespace)
         return await self._objects.get(SERVICE_ACCOUNT, namespace, name)
 

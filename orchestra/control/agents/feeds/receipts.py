@@ -34,7 +34,8 @@ class Receipts:
     """Issues and checks receipts, without decoding any pod.
 
     `may_lack_pods` returns whether a node may lack a pod although its agent has been sent all queued updates.
-    That happens while a pod waits for its NetworkPolicies, and shortly after a restore from a backup.
+    That happens while a pod waits for its NetworkPolicies to reach the node. It also happens shortly after a
+    restore from a backup, when agents may delay the start of pods.
     """
 
     def __init__(self, pods: Informer[core.Pod], may_lack_pods: Callable[[str], bool]) -> None:
@@ -42,8 +43,9 @@ class Receipts:
         self._may_lack_pods = may_lack_pods
 
     def issue(self, session: AgentSession, id_: int) -> None:
-        """Sends a receipt with the id from the heartbeat, unless work is pending or the agent has it already.
+        """Sends a receipt, unless work is pending or the agent has it already.
 
+        `id_` is the number with which the agent's heartbeat has asked for it, and the receipt repeats it.
         If the informer lags behind the last write, the receipt will not be valid later. The agent's next
         heartbeat then gets a newer receipt.
         """

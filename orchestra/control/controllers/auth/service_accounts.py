@@ -33,7 +33,7 @@ class ServiceAccountsReconciler:
             informer.subscribe(self._changed)
 
     def all_keys(self) -> list[str]:
-        """Returns the names of all namespaces."""
+        """Returns the keys to reconcile when the controller starts: the names of all namespaces."""
         return [namespace.metadata.name for namespace in self._namespaces.list()]
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
@@ -43,7 +43,7 @@ class ServiceAccountsReconciler:
         self.queue.add(metadata.namespace or metadata.name)
 
     async def reconcile(self, key: str) -> ReconcileResult:
-        """Creates the namespace's default ServiceAccount if it is missing."""
+        """Creates the namespace's default ServiceAccount if it is missing. DONE asks for no requeue."""
         if self._namespaces.get("", key) is not None and self._accounts.get(key, DEFAULT) is None:
             await create_default_account(self._objects, key)
         return DONE

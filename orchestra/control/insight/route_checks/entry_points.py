@@ -264,6 +264,7 @@ class EntryPointChecks:
             and _is_condition_true(gateway, status, "Programmed")
         ):
             for each in listener_spec["tls"]["certificateRefs"]:
+                # `load` returns a Secret's parsed certificate, or else a text that says why it has none.
                 found = self._edge.secrets.load(
                     each.get("namespace") or gateway.metadata.namespace, each["name"]
                 )

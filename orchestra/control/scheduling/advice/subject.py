@@ -103,7 +103,10 @@ class SchedulingSubject:
             yield PlacementStep(pod, before=old) if self.unavailable else PlacementStep(pod, after=old)
 
     def edited(self, edits: Sequence[SpecEdit]) -> "SchedulingSubject":
-        """Returns the subject after a change of its pods' spec, which may start a rollout."""
+        """Returns the subject after a change of its pods' spec, which may start a rollout.
+
+        The simulation schedules the result, to find out whether that change would help.
+        """
         replaced = self.placed if self.rolls else ()
         renewed = [_edited_pod(pod, edits, rolls=self.rolls) for pod in (*self.waiting, *replaced)]
         if not self.rolls:

@@ -303,7 +303,10 @@ class CredentialCache:
         raise Conflict("other masters keep changing the cluster's keys: try again")
 
     async def bump_revision(self) -> None:
-        """Advances the store's revision without changing any credential. Raises: ApiError."""
+        """Advances the store's revision without changing any credential. Raises: ApiError.
+
+        Callers need a new revision in order to compact the store's history, or to replace its snapshots.
+        """
         await self._wait_for_revision(
             (await self._store.commit((), [Put(store_layout.CHANGES, b"")])).revision
         )
@@ -335,7 +338,10 @@ class CredentialCache:
                 await keys.wait_for_newer(version)
 
     async def _confirm_trust(self) -> None:
-        """Saves the keys, confirms that in the Trust record, and passes the keyring on to other masters."""
+        """Saves the keys, confirms that in the Trust record, and passes the keyring on to other masters.
+
+        Commands such as `orchestra cluster secure` wait until every master has confirmed.
+        """
         keys = self.keys
         stage = keys.trust.stage
         keyring_version = keys.keyring.version

@@ -2,8 +2,8 @@
 
 Like kube-apiserver's master leases: each master keeps a key with a lease, which expires when the master dies.
 Renewing a lease creates no revision. The key ends with the master's API address, and its value is the
-master's name, which the masters' built-in image registry needs. Masters of older versions, which have no such
-registry, leave the value empty.
+master's name, by which the masters' built-in image registry counts the masters that store images. Masters of
+older versions, which have no such registry, leave the value empty.
 """
 
 import asyncio

@@ -1,7 +1,8 @@
 """Encodes and decodes the continue tokens of paginated lists, for `lister.py`.
 
 A token is base64-encoded JSON with the key and the store's revision (the list's resourceVersion) at which the
-next page begins. The reader of the first page chooses whether the list's tokens expire by age.
+next page begins. A token expires when that revision is compacted. As in Kubernetes, the tokens of the REST
+API also expire by age.
 """
 
 import base64

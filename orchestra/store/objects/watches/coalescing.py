@@ -27,7 +27,8 @@ class Coalescer:
 
     def __init__(self, clock: Clock) -> None:
         self._now_ns = clock.monotonic_ns
-        # With the debt limit, the rate counts as exceeded for at most a second after a burst of any size.
+        # `debt_limit_ns` caps how far the bucket can be overdrawn. So the rate counts as exceeded for at most
+        # a second after a burst of any size.
         self._pace = TokenBucketLimiter(CHANGES_PER_SECOND, burst_seconds=2, debt_limit_ns=NS_PER_SECOND)
         # The watch, while `coalesce` reads ahead in it. Setting this to None ends the reading.
         self._watch: ObjectWatch | None = None

@@ -26,7 +26,8 @@ class Propose:
     # not even after a restart.
     sequences: Sequence[int]
     commands: Sequence[bytes]
-    # A random number that identifies this run of the sender's process.
+    # A random number that identifies this run of the sender's process. The leader tracks the sequence numbers
+    # of each run separately.
     incarnation: int
 
 
@@ -99,7 +100,8 @@ class LatencyEcho:
 class Busy:
     """The sender is alive in `term`, but its event loop is too overloaded for heartbeats.
 
-    It arrives as a separate RPC from a thread of the sender (`busy_notifier.py`), not on the message stream.
+    The receiver then starts no election because of the sender's silence. The message arrives as a separate
+    RPC from a thread of the sender (`busy_notifier.py`), not on the message stream.
     """
 
     frm: int

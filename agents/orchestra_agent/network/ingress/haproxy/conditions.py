@@ -125,6 +125,7 @@ def _query_byte_pattern(byte: int) -> str:
 def _test(sample: str, match: routes.Match) -> str:
     """Returns the test that compares a HAProxy sample expression with an exact value or a pattern."""
     if match.type == routes.Match.PATTERN:
+        # `anchored_pattern` makes the regular expression match only whole values, and limits backtracking.
         return f"{escape_word(sample)} -m reg -- {escape_word(anchored_pattern(match.value))}"
     if not match.value:
         return f"{escape_word(sample)} -m len 0"

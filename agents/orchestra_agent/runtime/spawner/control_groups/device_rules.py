@@ -120,7 +120,10 @@ def write_list(group: str, rules: Sequence[Rule]) -> None:
 
 
 def make_once(group: str, rules: Sequence[Rule]) -> None:
-    """Creates a cgroup v1 with these rules, unless it exists and has rules already. Raises: OSError."""
+    """Creates a cgroup v1 with these rules, unless it exists and has rules already.
+
+    It is used for the one cgroup that containers with the default rules can share. Raises: OSError.
+    """
     listed = cgroupfs.read(f"{group}/devices.list")
     # The list of a cgroup that allows everything is `a *:* rwm`.
     if not listed or listed.startswith("a"):

@@ -75,7 +75,8 @@ class ProcessSupervisor(StatePart):
         self._poller = poller
         self._agent = agent
         self._forker = forker
-        # Called when the program of a container with its own PID namespace has started.
+        # Called when the program of a container with its own PID namespace has started. The spawner then
+        # prepares a process and namespaces for the next container.
         self._on_start = on_start
         # Called with the pod's uid when a container has ended.
         self._on_end = on_end
@@ -432,6 +433,7 @@ class ProcessSupervisor(StatePart):
         process.killed = True
         process.kill()
         if not process.parent_container:
+            # The container may be frozen for the copying of a volume, and would then not die under cgroup v1.
             self._forker.cgroups.thaw(process.group)
         self._check_at = 0.0
         self._recheck_s = RECHECK_S

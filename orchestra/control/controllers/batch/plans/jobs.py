@@ -29,7 +29,11 @@ from orchestra.pb import batch, core
 
 @dataclass(slots=True)
 class JobPlan:
-    """One step of a Job. Only `create` may be performed before the status is stored."""
+    """One step of a Job.
+
+    The controller first creates the pods, then stores the status, and only then deletes pods and removes
+    finalizers.
+    """
 
     # The new status, which does not count the pods of `create` yet.
     status: batch.JobStatus
@@ -59,8 +63,10 @@ def plan(job: batch.Job, pods: Sequence[core.Pod], streak: FailureStreak, now: i
     status = step.status
     _suspend_or_start(job, status, now)
     deadline = _deadline(job, status)
+    # The outcome is the Job's success or failure, or None while that is undecided.
     outcome = decide_outcome(job, tally, active, is_past_deadline=deadline is not None and now >= deadline)
     # This updates the counts in `status`, and returns the pods that need their finalizer no longer.
+    # `may_retry` says that a failed index may still get another pod.
     step.untrack = job_counts.write_tally(job, tally, status, may_retry=outcome is None)
     if outcome is None:
         if deadline is not None:
