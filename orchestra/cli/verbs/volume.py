@@ -3,7 +3,8 @@
 The volumes that Orchestra provisions are folders on one node, and the commands name them by their
 PersistentVolumeClaim ("claim"). An annotation of each PersistentVolume holds a `Copies` record, with:
 
-- the volume's snapshots, and its "replica", a regularly updated copy on another node;
+- the volume's snapshots, and its "replica", a regularly updated copy on another node. Each is a `Copy`, whose
+  `time` is in Unix seconds, and `all` returns them together;
 - the "task" that is in progress, such as a move. Its `verb` is its type, and its `title` is a phrase such as
   "move to n2";
 - "chores": data that nodes still have to clean up;
@@ -170,6 +171,7 @@ async def _list(session: Session) -> int:
     if rows:
         session.write(plain_table(columns, rows, headers=not session.options.no_headers))
     else:
+        # A hint goes to standard error, and --quiet suppresses it.
         session.hint(empty_message)
     return 0
 

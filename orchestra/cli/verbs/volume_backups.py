@@ -61,8 +61,8 @@ async def restore_volumes(session: Session, file: Path, claims: Sequence[str]) -
         # Volumes whose node no longer exists get another node, or "" if none fits.
         new_node_by_old = new_nodes(list(wanted.values()), nodes, pods)
         for saved, volume in wanted.items():
-            # `options.to` is the node that the user has named with --to, if any.
             try:
+                # `options.to` is the node that the user has named with --to, if any.
                 await _restore_volume(
                     session, annex, saved, session.options.to or new_node_by_old[volumes.node_of(volume)]
                 )

@@ -3,9 +3,10 @@
 The command says on which nodes pods would be placed, or why they get none. The answer comes from a simulation
 of the scheduler. Its parts, as this module uses them:
 
-- `result.asked` is the pod or workload that the user has named, and `result.hidden` has the kinds that the
-  user may not list. With hidden kinds, the simulation is incomplete and much of it is not shown.
-  `result.fits` is whether each of the pods has a node or would get one, or None if that is unknown.
+- `result.asked` is the object that the user has named: a pod if `result.is_about_pod`, or else a workload.
+  `result.hidden` has the kinds that the user may not list. With hidden kinds, the simulation is incomplete
+  and much of it is not shown. `result.fits` is whether each of the pods has a node or would get one, or None
+  if that is unknown.
 - `answer.subject` has that object's pods: `placed` on nodes, `waiting`, or `outdated` (of an older template).
   A "draft" is a pod that does not exist yet and was built from the template.
 - `answer.outcome` has the simulated placements, each with its preemption victims.

@@ -197,6 +197,7 @@ class ScaleUpPlanner:
 
     def _remove_last_simulated_node(self) -> None:
         name = self._simulated.pop()
+        # Releasing a pod removes it from the scheduler's state.
         for uid in list(self._model.view.pods_on(name)):
             self._model.view.release(uid)
         self._model.view.remove_node(name)

@@ -52,7 +52,7 @@ def limitation_warnings(nodes: Iterable[core.Node], why_no_ids: str = "") -> lis
 
 
 def _node_warnings(node: core.Node, why_no_ids: str) -> Iterator[str]:
-    # A rootless node has the first label, and also the second if it can use subordinate ids.
+    # A rootless node has the label USER_LABEL, and also IDS_LABEL if it can use subordinate ids.
     is_rootless = USER_LABEL in node.metadata.labels
     if is_rootless and IDS_LABEL not in node.metadata.labels:
         yield _SINGLE_USER_WARNING.format(
@@ -106,6 +106,7 @@ async def find_node_limitations(client: "Client", data_dir: Path | None = None) 
     # After a timeout, the warnings include the message of a node that still has no pod CIDR.
     with contextlib.suppress(TimeoutError):
         await watch_objects_until(client, NODE, "", have_tried, _NETWORK_SETUP_SECONDS)
-    # Without user namespaces, subordinate ids cannot be used either.
+    # Each function checks this machine, and returns the problem that it finds, or "". Without user
+    # namespaces, subordinate ids cannot be used either.
     why_no_ids = rootless.why_no_ids() or rootless.why_no_namespaces()
     return limitation_warnings((await client.list(NODE)).items, why_no_ids)

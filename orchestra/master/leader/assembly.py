@@ -77,11 +77,12 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
         authority=MasterAuthority(backend.gate.credential_cache),
         leader_tasks=lead,
         cluster=backend.cluster_id,
-        # Returns whether this is the first term of leadership after a graceful stop of all masters. The
+        # The runner calls this at the start of each term of leadership. It returns True only in the first
+        # term after a graceful stop of all masters, and absent nodes then do not count as crashed. The
         # lambda is needed because `parts.consume_planned_stop` is replaced later.
         consume_planned_stop=lambda: parts.consume_planned_stop(),  # noqa: PLW0108
         maintenance=maintain,
-        # While this master does not lead, it copies the leader's history of samples.
+        # While this master does not lead, it copies the leader's history of resource usage.
         standby=partial(server.insight.follow, backend.election.changed),
         # The members of the masters' Raft group, or None on etcd.
         members=backend.members,

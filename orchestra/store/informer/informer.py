@@ -372,7 +372,7 @@ class Informer(ObjectCache[ObjectT_co]):
             if self._trim is None:
                 return event.obj
             # `event.value` is the object's stored bytes. For a large CustomResourceDefinition, this drops the
-            # schemas before they are decoded.
+            # schemas before they are decoded, since its "outline" (the trimmed object) does not have them.
             value = cut_for_outline(self.kind, event.value)
             if value is not event.value:
                 event = event.with_object(event.type, value)
@@ -399,6 +399,7 @@ class Informer(ObjectCache[ObjectT_co]):
             # Deleted and created again since the last list: two changes, not an update.
             self._apply_change(key, None, None)
             old = None
+        # `put` updates the cache and its indexes, and returns the mask of the parts that may have changed.
         parts = self.put(key, new) if event is None else self.put(key, new, event.value, event.revision)
         self._call_handlers(self._handlers, old, new, parts)
         del submessages

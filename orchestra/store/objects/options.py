@@ -22,8 +22,9 @@ class WriteOptions:
 
     # The field manager. It is empty for Orchestra's own controllers, and always set for an API request.
     manager: str = ""
-    # Whether the write is validated exactly as Kubernetes would, which the REST API asks for. Otherwise an
-    # object that Orchestra 0.4.0 accepted and Kubernetes refuses is stored with a warning.
+    # Whether the write is validated exactly as Kubernetes would. That is so for all REST requests, and for
+    # gRPC requests about custom objects. In other gRPC requests and in the controllers' writes, an object
+    # that Orchestra 0.4.0 accepted and Kubernetes refuses is stored with a warning.
     strict: bool = False
     # How unknown and duplicate fields in a patch are treated: Kubernetes' `fieldValidation`.
     unknown_fields: Literal["Strict", "Warn", "Ignore"] = "Strict"

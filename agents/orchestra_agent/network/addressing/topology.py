@@ -107,6 +107,8 @@ class Topology:
                 )
             same_family = tuple(each for each in service_cidrs if each.version == node_cidr.version)
             families.append(FamilyRanges(node_cidr, cluster_cidr, same_family))
+        # The address ranges for LoadBalancer Services. The agent announces only such addresses on the
+        # network. Masters up to version 0.5.0 send no pool, and the agent then announces any address.
         pool = self.cluster.load_balancer_pool if self.cluster.HasField("load_balancer_pool") else None
         # `zone` is the node's label topology.kubernetes.io/zone.
         return NetworkLayout(names, node, ip_address(address), tuple(families), assigned.zone, pool)

@@ -15,7 +15,8 @@ if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.config import ProcessConfig, SpawnerDecisions
 
 # `open` creates a pod's sandbox. A `leased` pod is killed when the node's lease expires, `host_names` shares
-# the node's UTS namespace, and `user_ids` is the file that records the pod's range of user ids.
+# the node's UTS namespace, and `user_ids` is the file that records the pod's range of user ids. `files` has
+# the text of each file that all containers of the pod see, such as /etc/hosts.
 _OPEN: protocol.OpenOptions = {
     "hostname": "", "share_pids": False, "tmpfs": (), "limits": {}, "leased": False, "files": {},
     "host_names": False, "host_pids": False, "host_ipc": False, "sysctls": {}, "own_network": False,
@@ -32,7 +33,7 @@ _START: protocol.StartOptions = {
 }  # fmt: skip
 # `execute` runs a command in a container. Only an interactive command has `streams`.
 _EXECUTE: protocol.ExecuteOptions = {"streams": None}
-# `stats` asks for resource usage.
+# `stats` asks for the resource usage of the pod with this uid, or with "" of all pods.
 _STATS: protocol.StatsOptions = {"pod": ""}
 # `remember` stores a checkpoint of a pod's state, for the agent's next start. `settled` lists the containers
 # whose exits the checkpoint includes.
@@ -60,9 +61,12 @@ _SECURITY: protocol.SecuritySettings = {
     "hides_accounts": False, "is_ambient": False, "is_batch": False,
 }  # fmt: skip
 # The keys of a process's configuration that the spawner sets itself, and that are in no request.
-# `cgroup_view` is what to mount at /sys/fs/cgroup, and `spawner_proc` is the spawner's directory in /proc.
-# With `own_terminal` the child process creates its terminal itself. `hand_over_fd` is the socket through
-# which a child that only builds a root file system passes on its mount namespace.
+# `cgroup_view` has the mounts at /sys/fs/cgroup, and whether the container gets a cgroup namespace. The child
+# process joins its cgroups by writing to `cgroup_files`. `cgroup` and `cgroup_namespace_fd` are what a
+# command joins when it is executed in a running container. `no_devices_in_volumes` mounts the image and the
+# volumes with nodev, and `spawner_proc` is the spawner's directory in /proc. With `own_terminal` the child
+# creates its terminal itself. `hand_over_fd` is the socket through which a child that only builds a root file
+# system passes on its mount namespace.
 _DECISIONS: SpawnerDecisions = {
     "seccomp_filter": b"", "cgroup_view": ((), False), "cgroup_files": (), "cgroup": "",
     "cgroup_namespace_fd": -1, "no_devices_in_volumes": False, "spawner_proc": "", "own_terminal": False,

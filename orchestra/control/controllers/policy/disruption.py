@@ -104,6 +104,7 @@ class BudgetsReconciler:
             updated = copy_of(budget)
             updated.status.CopyFrom(status)
             await self._objects.update(updated, subresource="status")
+            # The problem, if there is one, is why the expected number of pods could not be determined.
             if problem := budgets.problem_of(status):
                 self._recorder.record(budget, "Warning", "CalculateExpectedPodCountFailed", problem)
         # An entry of disruptedPods counts its pod as unhealthy for DISRUPTED_NS, so reconcile again when the

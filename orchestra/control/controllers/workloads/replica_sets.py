@@ -127,7 +127,8 @@ class ReplicasReconciler:
     async def _observe(self, owner: ReplicaSetLike, held: int) -> ReplicasObserved:
         """Collects the input of the plan. If possible, active pods are only counted and not read."""
         if (counted := self._pod_counter.count(owner.metadata.uid, replica_sets.PODS_PER_STEP)) is not None:
-            # The active pods could be counted because all of them have the same labels.
+            # The active pods could be counted because all of them have the same labels. The counts suffice
+            # if no pod has to be deleted, released or adopted, and none has to wait for minReadySeconds.
             uniform_counts, inactive = counted
             if replica_sets.needs_only_counts(owner, uniform_counts) and not self._dependents.orphans_for(
                 owner
@@ -185,7 +186,8 @@ class ReplicasReconciler:
         status = replica_sets.status(owner, active, terminating, failure, self._clock.wall_ns())
         key = key_of(owner)
         is_changed = status != owner.status
-        # `plan.complete` means that all desired pods exist and are ready, which is never reported late.
+        # `plan.complete` means that all desired pods exist and are ready, which is never reported late. If
+        # the throttle refuses a write, it queues the key again when the write is allowed.
         if (
             is_changed
             and not plan.complete

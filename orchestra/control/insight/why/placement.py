@@ -45,7 +45,8 @@ class UsageSource(Protocol):
 class _StoreReader:
     """Gives a `ClusterReader` access to the object store, and denies what the caller may not read.
 
-    It has the methods of both the command line's connection to a cluster and that connection's API `client`.
+    A `ClusterReader` expects the command line's connection to a cluster, whose attribute `client` is the API
+    client. This class stands in for both, so it is its own `client`.
     """
 
     # Suggested commands need no flags to select the cluster.

@@ -13,8 +13,8 @@ function's `name`, such as `_+_` for an operator, its `args` with any receiver f
 The `params` of a type are its type parameters, such as a list's item type, and those of an overload are the
 types of its parameters. A `SchemaType` is a type that is derived from the definition's schema, and its
 `max_size` is the largest size that the schema allows. `scan_cost_of` is the cost of reading a string of a
-given length once, and `pattern_cost` that of searching it with a regular expression. LIST_COST and MAP_COST
-are the costs of creating a list and a map.
+given length once, `pattern_cost` that of searching it with a regular expression, and `selector_cost` that of
+parsing it as a label or field selector. LIST_COST and MAP_COST are the costs of creating a list and a map.
 
 Source: https://kubernetes.io/docs/reference/using-api/cel/#resource-constraints
 """

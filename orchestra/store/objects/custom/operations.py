@@ -6,7 +6,8 @@ in `commit`. The `converter` does that, if necessary through the CRD's conversio
 
 A custom object has typed metadata, and keeps all its other fields as JSON in `content`. To "settle" the
 content is to prune it and set its defaults by the version's schema. `schemaHash` names the schema by which it
-was settled, or is 0. A "strict" write gets exactly Kubernetes' behaviour.
+was settled, or is 0. A client's write through the REST or gRPC API is "strict": it gets exactly Kubernetes'
+checks. The writes of Orchestra's own controllers are not strict, and skip some of them.
 
 The base classes supply `obj` (the object to store), `old` (the object before an update), and `removes`
 (whether the write deletes the object, because it drops the last finalizer). After the mutating admission,
@@ -88,7 +89,8 @@ class _CustomWrite(WriteRequest[CustomObject]):
         self._settled = obj.content
 
     def default_again(self) -> None:
-        # A large object gets its defaults only in `prepare`, which runs in a thread.
+        # Admission calls this after a mutating webhook has patched the object. A large object gets its
+        # defaults only in `prepare`, which runs in a thread.
         if not self.is_large:
             self.set_defaults()
 
@@ -104,6 +106,7 @@ class _CustomWrite(WriteRequest[CustomObject]):
         return found
 
     def warnings(self) -> list[Violation]:
+        # The client is warned about each new finalizer whose name lacks a slash.
         return rules.finalizer_warnings(self.obj, self.old)
 
     async def commit(self, committer: Committer, kv: KeyValue | None) -> Written | WriteConflict:

@@ -130,6 +130,7 @@ class PreforkedProcess:
         # This lets the new process see the mounts of pods that are created after the fork.
         node.share()
         if not self._for_image:
+            # This updates `node.host_mounts`.
             node.read_mounts()
         self._host_mounts = node.host_mounts
         self._socket, child_socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -176,7 +177,8 @@ class PreforkedProcess:
         if not self._for_image and self._host_mounts != node.host_mounts:
             self.end()
             raise ProcessLookupError(errno.ESRCH, "the node's mounts have changed since")
-        # `_wait_and_run` unpacks the message and the descriptors in this order.
+        # `_wait_and_run` unpacks the message and the descriptors in this order. It rebuilds `pod` from the
+        # dictionary that `pod.state` returns.
         message = (
             config,
             tags[0],
@@ -271,6 +273,7 @@ def _wait_and_run(spawner: socket.socket, node: NodeRootfs, *, for_image: bool, 
                 namespaces=list(zip(namespaces, kinds, strict=True)),
                 node=node,
                 pod=PodRootfs.restored(pod),
+                # The process joins no mount namespace of a running container, unlike an executed command.
                 mount_namespace=-1,
                 stdio=(stdin, stdout, stderr),
                 status_fd=status_fd,
