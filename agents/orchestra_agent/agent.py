@@ -24,6 +24,8 @@ The components in `parts` include:
     provisioner      provisions local PersistentVolumes; `disks` reports the free space for them
     known_volumes    remembers those volumes, to correct a cluster that was restored from an old backup
     memory_trimmer   returns this process's free memory to the operating system
+    address_change   restarts containers after the node's IP address has changed
+    evictions        evicts pods when the node is short of resources; `pod_meter` measures the pods' usage
 """
 
 import asyncio
@@ -127,7 +129,9 @@ class Agent:
                     from orchestra_agent.pods.managers.recovery import recover_pods
 
                     await recover_pods(recovered, parts.context, parts.registry)
+                # Pods whose IP addresses are no longer routable fail, so that controllers replace them.
                 await parts.updates.fail_unroutable_pods()
+                # The event `synced` is set once a master has sent all objects for this node.
                 network.start(parts.supervisor, parts.session.synced)
                 for message in (*damage_messages, *stored.damaged):
                     parts.reporter.record(
@@ -149,6 +153,8 @@ class Agent:
                 await parts.static_pods.sync()
                 parts.supervisor.start("static", parts.static_pods.run)
                 parts.supervisor.start("session", parts.session.run)
+                # `registration` has the masters' addresses, as the last master has sent them. This task
+                # stores each change of them, for the next agent and for pods.
                 parts.supervisor.start(
                     "masters", partial(parts.identity.remember_masters, parts.session.registration)
                 )
@@ -158,7 +164,8 @@ class Agent:
                 parts.supervisor.start("volumes", parts.provisioner.run)
                 parts.supervisor.start("disks", parts.disks.run)
                 parts.supervisor.start("known-volumes", parts.known_volumes.run)
-                # This task ends the grace period that follows a restore of the cluster from a backup.
+                # After the cluster is restored from a backup, the node keeps its old pods and endpoints for a
+                # while, so that Services stay available. This task ends that period.
                 parts.supervisor.start("restore-grace", parts.updates.run)
                 parts.supervisor.start("scale-to-zero", parts.scale_to_zero.run)
                 parts.supervisor.start("pressure", parts.evictions.run)
@@ -189,6 +196,7 @@ class Agent:
                     death_notice,
                     self._stop_pod_updates,
                 )
+                # This tells the master that the agent is exiting, and returns whether to stop the spawner.
                 stop_containers = await shutdown.run()
         finally:
             parts.memory_trimmer.close()

@@ -34,10 +34,11 @@ async def run_agent(
     """
     # The umask 022 lets containers of any user read their files, whatever umask the agent was started with.
     os.umask(FILES_UMASK)
-    # Each connection through the userspace proxy for node ports needs two file descriptors.
+    # The agent can proxy node ports itself, and each such connection needs two file descriptors.
     raise_open_files_limit()
     # Saves memory: all threads then share one arena of glibc's malloc.
     memory.limit_arenas()
+    # The kernel's OOM killer then chooses this process last.
     memory.lower_oom_score()
     with locked(settings.data_dir):
         if settings.node_log_dir is not None:

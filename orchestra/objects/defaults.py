@@ -26,6 +26,7 @@ _PATH_COMPONENT = r"[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*"
 # A valid image reference has a much shorter name and tag. Matching a megabyte would block the event loop.
 _IMAGE_NAME_CHARS_MAX = 1024
 # An image name without tag or digest: an optional registry and a path. It must not be a bare image ID.
+# `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
 _REPOSITORY = lazy_pattern(
     rf"(?![a-f0-9]{{64}}$)(?:(?:[-.\w]+|\[[\w:]+\])(?::\d+)?/)?{_PATH_COMPONENT}(?:/{_PATH_COMPONENT})*",
     re.ASCII,

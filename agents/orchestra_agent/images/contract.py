@@ -150,6 +150,7 @@ class Images(Protocol):
     async def flatten(self, image: UnpackedImage) -> str:
         """Returns one read-only directory with all of the image's files, as hard links.
 
+        It is used for image volumes, and where the container runtime cannot combine layers with overlayfs.
         Raises: ImageFailure.
         """
         ...

@@ -24,7 +24,8 @@ from orchestra.store.mvcc.model import DeleteRange, Put, Range, Txn
 class LockService:
     """Implements the Lock service. Its methods raise EtcdError and the store's errors.
 
-    `backend` is the local member of the Raft group, whose `store` has the keys and leases.
+    `backend` is the local member of the Raft group, whose `store` has the keys and leases. `headers` builds
+    etcd's ResponseHeader messages, and `rng` is the random generator for lease ids.
     """
 
     def __init__(self, backend: Backend, headers: HeaderFactory, rng: RandomBits) -> None:

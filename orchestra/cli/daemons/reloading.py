@@ -85,7 +85,9 @@ class DaemonConfiguration(Generic[T]):
     async def reloading(self) -> AsyncIterator[None]:
         """Reloads at each SIGHUP during the block. Without a file the signal keeps its usual meaning."""
         async with Supervisor("config") as supervisor:
+            # The supervisor restarts its task after a crash, and cancels it at the end of the block.
             if self._sources.path:
+                # An asyncio.Event, which each SIGHUP sets.
                 hangup = listen_for_hangups()
                 supervisor.start("reload", lambda: self._reload_at_each(hangup))
             yield

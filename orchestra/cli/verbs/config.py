@@ -3,6 +3,9 @@
 The file is Orchestra's counterpart of a kubeconfig. Each of its "contexts" holds the addresses of a cluster's
 masters (control plane servers), a default namespace, the user's credentials, and the cluster's "authorities":
 the CA certificates that the client trusts.
+
+A `Session` is one run of a command. It has the positional `arguments`, the flags' values in `options`, the
+names of the flags that the user passed in `given_flags`, an API client and the output.
 """
 
 import os

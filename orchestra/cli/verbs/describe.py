@@ -5,6 +5,9 @@ This module fetches the data. Each kind has a "printer", the code that formats i
 
 To start faster, describing a single object runs as a "short read": on a blocking socket, without importing
 asyncio. If that turns out not to be enough, the whole command is run again on an event loop.
+
+A `Session` is one run of a command: its parsed options, its API client and its output. `FoundObjects` has the
+fetched `objects`, and in `failures` the errors for those that could not be fetched.
 """
 
 from collections.abc import Callable, Coroutine, Sequence

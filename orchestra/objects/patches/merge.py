@@ -60,7 +60,7 @@ def _difference(original: Any, modified: dict[str, Any], current: dict[str, Any]
         if isinstance(wanted, dict) and isinstance(current.get(key), dict):
             if inner := _difference(before.get(key), wanted, current[key]):
                 patch[key] = inner
-        # `same` compares as JSON does: unlike with `==`, true is not equal to 1.
+        # `json_equal` compares as JSON does: unlike with `==`, true is not equal to 1.
         elif not json_equal(wanted, current.get(key)):
             patch[key] = clone(wanted)
     return patch

@@ -3,8 +3,11 @@
 Orchestra's nodes can mount only a few of these types. The others are checked too, so that Orchestra accepts
 and rejects the same manifests as Kubernetes. Source: Kubernetes' validateVolumeSource.
 
-A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
-`errors.with_kubernetes_path` records the field path that Kubernetes reports for an error, where ours differs.
+A *lenient* error is for a value that Orchestra 0.4.0 accepted. It rejects a write through the REST API. A
+write through Orchestra's own gRPC API, or from inside the control plane, succeeds with a warning.
+`errors.with_kubernetes_path` is for an error that Kubernetes reports at another field path. REST clients get
+that path, and Orchestra's command line uses ours to show the line in a manifest.
+
 `errors.check` applies a function that returns the problem with a text, or None. Among those functions,
 `names.no_backsteps` rejects a path with a `..` component, and `names.local_path` also an absolute path.
 """

@@ -24,8 +24,8 @@ from orchestra.security.pki.keys import load_private
 if TYPE_CHECKING:
     from joserfc.jwk import ECKey, GuestProtocol
 
-# The tokens' issuer. It is also an audience of the cluster's API, and the only one that Orchestra 0.4.0
-# knows. CLUSTER_TLS_NAME is a fixed DNS name that is in the TLS certificate of every API server.
+# The tokens' issuer. It is also an audience of the cluster's API, and the only one that masters of the older
+# release 0.4.0 know. CLUSTER_TLS_NAME is a fixed DNS name that is in the TLS certificate of every API server.
 AUDIENCE: Final = f"https://{CLUSTER_TLS_NAME}"
 # The audiences of a token whose request names none. Programs expect the first, which is kubeadm's default.
 DEFAULT_AUDIENCES: Final = ("https://kubernetes.default.svc.cluster.local", AUDIENCE)

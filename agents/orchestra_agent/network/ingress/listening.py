@@ -116,7 +116,7 @@ class ListeningPorts:
         self.confirm(PortAssignment())
 
     def close(self) -> None:
-        """Releases this agent's reservations of ports on localhost."""
+        """Releases this node's locks on localhost ports, so that another node on the machine can use them."""
         self._ports.close()
 
     def _store(self, assignment: PortAssignment) -> None:

@@ -96,7 +96,11 @@ class SetTimer:
 
 @dataclass(frozen=True, slots=True)
 class AwaitDrain:
-    """The deleted pod now waits until no node routes connections to it. The worker does nothing for this."""
+    """The deleted pod now waits until no node routes connections to it, before its containers are stopped.
+
+    This is only a marker, and the worker does nothing for it. The wait ends when the master confirms that, or
+    when a timer expires.
+    """
 
 
 @dataclass(frozen=True, slots=True)

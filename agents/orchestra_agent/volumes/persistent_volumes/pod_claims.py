@@ -53,8 +53,8 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
     if volume is None:
         raise VolumeFailure(f"{title} is not bound")
     # After the cluster was restored from a backup, the master may list an older version of the volume than
-    # this node knows, or a volume that the node has erased. A volume is "held" while no pod may start with
-    # it, for example during its move to another node.
+    # this node knows (`is_outdated`), or a volume that the node has erased (`why_erased`). `why_held` gives
+    # any other reason why no pod may start with the volume, such as its move to another node.
     if catalog.is_outdated(volume.metadata.name):
         raise VolumeFailure(OUTDATED_MESSAGE)
     if why := volumes.why_held(volume) or catalog.why_erased(volume.metadata.name):

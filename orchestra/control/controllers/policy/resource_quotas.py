@@ -135,5 +135,6 @@ class QuotasReconciler:
         if updated.status != quota.status:
             await self._context.objects.update(updated, subresource="status")
         next_ns = min(filter(None, expiries_ns), default=None)
-        # The cooldown delays the next reconcile of a quota that counts many objects.
+        # Requeues the quota for `next_ns`, if any. The cooldown is a pause during which the quota is not
+        # reconciled again, even if objects change. It grows with the number of objects, and is 0 for a few.
         return requeue_at(next_ns, now_ns, cooldown_ns=cooldown_ns_for(object_count))

@@ -368,7 +368,7 @@ class TopologyIndex:
 
         `is_required` restricts them to required (True) or preferred (False) terms.
         """
-        # NO_NAMESPACE marks a shape that no term may select.
+        # A shape gets NO_NAMESPACE to test whether its pod would fit if rules between pods did not count.
         if self.has_terms and shape.namespace != NO_NAMESPACE:
             for term in self._term_index.find(tags_of(shape.namespace, shape.labels)):
                 if is_required in (None, term.is_required) and self.is_in_scopes(shape, term.scope):

@@ -1,8 +1,9 @@
 """Kubernetes' CEL functions on lists (`isSorted`, `min`, `max`, `sum`, `indexOf`), and `sets.*`.
 
 Each function gets `run`, the current evaluation, and charges it with "cost" (Kubernetes' measure) and "work"
-(Orchestra's own measure of time). `function` and `method` declare a CEL function by its name, parameter types
-(a method's receiver first), result type and implementation, and optionally a function that computes its cost.
+(Orchestra's own measure of time). An evaluation fails once it exceeds the limit of either. `function` and
+`method` declare a CEL function by its name, parameter types (a method's receiver first), result type and
+implementation, and optionally a function that computes its cost.
 """
 
 from collections.abc import Callable, Iterator, Sequence

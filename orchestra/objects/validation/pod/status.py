@@ -4,8 +4,8 @@ An agent is Orchestra's kubelet, and AGENT_CONDITIONS are the pod conditions tha
 often, so it iterates over slices (`[:]`), which is faster than over protobuf's repeated fields.
 
 `errors.check` records the message that its function, such as `ip_problem`, returns for an invalid text.
-A *lenient* error rejects only writes that ask for strict validation, as REST requests do; other writes get a
-warning.
+A *lenient* error is for a value that Orchestra 0.4.0 accepted. It rejects a write through the REST API. A
+write through Orchestra's own gRPC API, or from inside the control plane, succeeds with a warning.
 """
 
 from orchestra.objects import names

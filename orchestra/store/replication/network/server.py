@@ -2,8 +2,8 @@
 
 Each member is a master (a control plane server). The transport (`grpc_transport.py`), which sends and
 receives a member's Raft messages, runs this service. Talk is the stream of messages from one peer (see
-`peer_link.py`). Busy reports that the caller is alive but overloaded. Hello asks for the cluster's id, its
-members and its leader, as this member knows them.
+`peer_link.py`). Busy reports that the caller is alive but too overloaded to send heartbeats, which prevents a
+needless election. Hello asks for the cluster's id, its members and its leader, as this member knows them.
 
 `frm` ("from") is the caller's member id, and an "incarnation" is a random id for one run of a member's
 process. The constants `*_KEY` are keys of a call's gRPC metadata.

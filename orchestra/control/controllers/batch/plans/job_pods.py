@@ -81,7 +81,8 @@ def mark_stopped(pod: core.Pod) -> bool:
 def blocks_replacement(job: batch.Job, pod: core.Pod) -> bool:
     """Whether the replacement of a deleted pod has to wait until that pod has stopped.
 
-    That is so with the podReplacementPolicy Failed, and for a fenced pod, which must never run twice at once.
+    That is so with the podReplacementPolicy Failed, and for a "fenced" pod: one whose annotation says that it
+    must never run at the same time as its replacement.
     """
     return job.spec.podReplacementPolicy == "Failed" or is_fenced(pod)
 

@@ -304,7 +304,10 @@ def status(
 
 
 def is_only_progress(old: ReplicasStatus, new: ReplicasStatus) -> bool:
-    """Whether only counts differ between two statuses, and the change does not report a total outage."""
+    """Whether only counts differ between two statuses, and the number of ready pods has not dropped to zero.
+
+    The controller may postpone writing such a change.
+    """
     return bool(
         new.observedGeneration == old.observedGeneration
         and new.conditions == old.conditions
