@@ -2,8 +2,9 @@
 
 One master at a time is elected to lead, which means to run the controllers. If a gracefully stopped master is
 the first to lead after its restart, all masters were down on purpose. Nodes may have been shut down
-meanwhile, with no master to report that to. So the control plane does not treat their absence as a crash.
-`run.py` writes the marker, and the control plane queries it at the start of each term of leadership.
+meanwhile, with no master to report that to. So the controller that replicates volumes between nodes assumes
+that the pods of a node that has not reconnected were stopped gracefully, and have not crashed. `run.py`
+writes the marker, and the control plane queries it at the start of each term of leadership.
 """
 
 import contextlib

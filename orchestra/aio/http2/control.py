@@ -173,9 +173,10 @@ class ControlFrames:
     def _acknowledge_or_delay(self, payload: bytes) -> None:
         """Acknowledges a ping, or delays that if the previous acknowledgment was recent.
 
-        If a ping is already being delayed, both are acknowledged at once.
+        If a ping is already being delayed, both are acknowledged at once. The event PING_DELAYED asks its
+        handler to call `answer_ping` after that many seconds.
         """
-        # The connection stores the current time there before it parses input.
+        # The connection stores the current time in the limiter before it parses input.
         now = self._overhead.now
         should_delay = now < self._delays_pings_until and not self._delayed_ping
         self.answer_ping(now)

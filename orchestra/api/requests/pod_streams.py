@@ -10,7 +10,8 @@ open, and `hub.service_use` tells the scale-to-zero controller so. A request wit
 log folder. A `port` request connects to a pod, or with `port.node` to a node's own address. With
 `for_master`, it is a master's own connection to a webhook or an aggregated API server.
 
-`Unavailable.not_done` means that the request had no effect, so that the caller may safely retry it.
+`Unavailable.not_done` means that the request had no effect, so that the caller may safely retry it. It is set
+if a node is Ready and lacks a session only because the leader is changing (`is_awaiting_new_leader`).
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
@@ -155,7 +156,8 @@ def right_to_open(request: streams.StreamRequest) -> Attributes:
     master may claim that, because any other caller could send arbitrary traffic over the connection.
     """
     port = request.port
-    # `CALLER` is a context variable, and its `actor` is the authenticated user before any impersonation.
+    # `CALLER` is a context variable, and its `actor` is the authenticated user before any impersonation. Any
+    # superuser, which is a member of the group system:masters, counts as a master here.
     is_master = CALLER.get().actor.is_superuser
     if port.for_master and not is_master:
         raise BadRequest("only a master may set for_master")

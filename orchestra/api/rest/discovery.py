@@ -118,6 +118,7 @@ class _Discovery:
             # The client has asked for aggregated discovery. `fetched` has what the master has downloaded from
             # each extension API server, where `discovered` is the APIVersionDiscovery or None.
             fetched = {} if is_core else aggregator.documents(services)
+            # Waits a limited time for the first download from each newly registered server.
             await wait_for_first_fetch(fetched.values())
 
             def describe_version(
@@ -179,6 +180,8 @@ class _Discovery:
             service = await aggregator.find(group, version)
             if service is None:
                 return await local_handler(call)
+            # This proxies the request, and returns None once it has sent the response. `local_handler`
+            # answers instead if the extension API server is the metrics server and cannot be reached.
             return await aggregator.forward(call, service, local_handler)
         versions = merge_groups(await self._groups(group), await aggregator.services(), group).get(group)
         if versions is None:

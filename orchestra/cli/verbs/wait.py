@@ -125,7 +125,8 @@ async def _wait_for_object(session: Session, kind: Kind, namespace: str, name: s
         if predicate(found):
             return True
         if kind is JOB and wanted.startswith("condition="):
-            # The conditions of a finished Job are final, so waiting any longer is useless.
+            # The conditions of a finished Job are final, so the wait fails at once. `outcome_of` returns a
+            # message such as "job/NAME is complete" or "job/NAME has failed: ...", or "" if it has not ended.
             end_message = outcome_of(cast("batch.Job", found))
             if end_message:
                 raise OrchestraError(end_message)

@@ -107,6 +107,7 @@ async def overview(
                 publisher.spent_seconds += time.thread_time() - began
             viewer.has_begun = True
             if update.ListFields():
+                # This is when the publisher last published its state, in seconds since the epoch.
                 update.now = publisher.now
                 yield update
             if not request.watch:
@@ -285,6 +286,7 @@ class _Viewer:
             )
         if self._sees_masters:
             summary.masters.extend(publisher.masters)
+            # The time of the last scheduled backup is 0 before the first one, and None without a schedule.
             if publisher.backup_time is not None:
                 summary.backup_time = publisher.backup_time
         limit = self._problems_max or PROBLEMS_DEFAULT

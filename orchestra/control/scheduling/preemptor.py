@@ -83,8 +83,8 @@ class Preemptor:
     def plan(self, cache: SchedulerCache, pod: core.Pod, shape: PodShape) -> Preemption | None:
         """Returns a preemption that makes room for a pod that fits nowhere, or None.
 
-        Raises: DecisionPaused if the work budget runs out. The next call for the same pod resumes the search,
-        unless the pod or the view has changed.
+        Raises: DecisionPaused if the work budget runs out. The scheduler then puts the pod back in its queue.
+        The next call for the same pod resumes the search, unless the pod or the view has changed.
         """
         view = cache.view
         priority = pod.spec.priority
@@ -183,6 +183,7 @@ class Preemptor:
         # allowed to see the other pod's namespace.
         message = f"Preempted by pod {for_pod.metadata.uid} on node {preemption.node}"
         # A "harmless" victim needs no eviction: it is terminating already, or has not been bound.
+        # `budget_violations` has the uids of the victims that are evicted although a budget forbids it.
         victims = [each.pod for each in preemption.victims if not each.is_harmless]
         for pod in sorted(victims, key=lambda pod: pod.metadata.uid in preemption.budget_violations):
             metadata = pod.metadata

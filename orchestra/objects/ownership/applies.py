@@ -128,7 +128,7 @@ def apply_configuration(
         last_applied.update_annotation(form, new, config)
     # `ownable` drops the fields that no manager can own.
     if fields := ownable(declared):
-        # An apply that changes nothing keeps the entry's previous time.
+        # An apply that changes nothing keeps the entry's previous time, which is in seconds since the epoch.
         if value != before:
             seconds = scope.seconds
         else:

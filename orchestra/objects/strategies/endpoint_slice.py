@@ -3,9 +3,9 @@
 An EndpointSlice lists the current backends of a Service. The endpoints controller writes most of them. The
 base class in `strategy.py` documents each attribute and hook of a strategy.
 
-A violation that is added to `errors.lenient` rejects only strict writes, such as those through the REST API.
-Any other write just gets a warning, because Orchestra 0.4.0 accepted such objects. Syntax checks return an
-error message, or None if the text is valid. `errors.check` runs one, and returns whether the text is valid.
+A violation that is added to `errors.lenient` rejects only writes through Kubernetes' REST API. Writes through
+Orchestra's own gRPC API succeed with a warning, because Orchestra 0.4.0 accepted such objects. Syntax checks
+return an error message, or None for a valid text. `errors.check` runs one, and returns whether it passes.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -71,7 +71,7 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
                 port.name = ""
 
     def is_new_generation(self, new: discovery.EndpointSlice, old: discovery.EndpointSlice) -> bool:
-        """A change of the labels also counts as a new generation."""
+        """Whether the labels have changed, which also counts as a new generation."""
         return new.metadata.labels != old.metadata.labels
 
     def validate_before_defaults(

@@ -3,9 +3,9 @@
 A RuntimeClass is a container runtime configuration, which a pod selects in spec.runtimeClassName. The base
 class in `strategy.py` documents each attribute and hook of a strategy.
 
-A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
-a warning, because Orchestra 0.4.0 accepted such objects. `errors.with_kubernetes_*` records the field path or
-reason that Kubernetes reports, where ours differs.
+A violation that is added to `errors.lenient` rejects only writes through Kubernetes' REST API. Writes through
+Orchestra's own gRPC API succeed with a warning, because Orchestra 0.4.0 accepted such objects.
+`errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
 """
 
 from collections.abc import Iterator

@@ -3,9 +3,9 @@
 A StorageClass describes how volumes are provisioned. PersistentVolumeClaims select one by name. The base
 class in `strategy.py` documents each attribute and hook of a strategy, and that module looks up `STRATEGY`.
 
-A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
-a warning, because Orchestra 0.4.0 accepted such objects. Syntax checks return an error message, or None if
-the text is valid.
+A violation that is added to `errors.lenient` rejects only writes through Kubernetes' REST API. Writes through
+Orchestra's own gRPC API succeed with a warning, because Orchestra 0.4.0 accepted such objects. Syntax checks
+return an error message, or None if the text is valid.
 """
 
 from collections.abc import Iterator, Sequence

@@ -2,9 +2,11 @@
 
 Source: Kubernetes' validateService, ValidateLoadBalancerStatus and GetWarningsForService.
 
-A *lenient* error rejects only writes that ask for strict validation, as REST requests do; other writes get a
-warning. `with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours
-differs. A `*_problem` function, like each function of `names`, returns an error message for an invalid text.
+A *lenient* error rejects only writes through Kubernetes' REST API. Writes through Orchestra's own gRPC API
+succeed with a warning, because Orchestra 0.4.0 accepted such objects.
+
+`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs. A
+`*_problem` function, like each function of `names`, returns an error message for an invalid text.
 `errors.check` records that message, and returns whether the text is valid.
 
 A `Violation` is a field path with a message. A `WarningWithoutPath` is one that is printed without its path,

@@ -180,7 +180,7 @@ def validate_expressions(errors: FieldErrors, obj: "ApiObject") -> None:
     """
     # A policy, which has no `webhooks` field, always has expressions.
     has_expressions = not hasattr(obj, "webhooks") or any(hook.matchConditions for hook in obj.webhooks)
-    # `errors.compiles` is the caller's choice of whether CEL is compiled at all.
+    # `errors.compiles` is False when a client checks a manifest, because only the server compiles CEL.
     if errors.compiles and has_expressions:
         from orchestra.objects.validation.expressions import validate_cel_expressions
 

@@ -164,6 +164,7 @@ class PodResizer:
         """
         state = self._state
         after = self.allocated()
+        # The limit on the processes and threads of one pod, which a resize leaves as it is.
         pids = self._context.settings.pod_pids_max
         # `state.pod_limits` has the current limits of the pod's cgroup during a resize, and is None
         # otherwise.

@@ -84,7 +84,10 @@ class Controller(Generic[K]):
         self._is_prepared = False
 
     def pause(self) -> None:
-        """Makes the queue collect keys in a low-priority backlog until `run`, while another master leads."""
+        """Makes the queue collect keys in a low-priority backlog until `run`, while another master leads.
+
+        That master handles the same changes, so most of these keys need no work. Later keys overtake them.
+        """
         self.queue.pause()
 
     async def prepare(self) -> None:

@@ -30,7 +30,8 @@ class ControllerSettings:
     large_nodes: int = 100
     # During a disruption, the pods of only one node are evicted in each such interval.
     disrupted_eviction_interval_ms: int = 10_000
-    # While at least this many nodes are lost, their pods are replaced with as few writes as possible.
+    # While at least this many nodes are lost, their pods are removed from all EndpointSlices at once, without
+    # first writing each pod's status.
     many_lost_nodes: int = 16
     # Above this rate of EndpointSlice writes, further changes of a Service's endpoints are batched.
     slice_writes_per_second: int = 100
@@ -38,7 +39,7 @@ class ControllerSettings:
     # writes together, which is faster than one by one.
     workers: int = 8
     # Whether to maintain the built-in objects, such as the default roles, ServiceAccounts and StorageClass.
-    # Only a master that serves API clients needs them.
+    # The command `orchestra master` always sets this to True.
     default_objects: bool = False
     # The ACME server that issues certificates for public host names. With None, no such server is called.
     acme: AcmeSettings | None = None

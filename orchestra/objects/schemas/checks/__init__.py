@@ -59,9 +59,9 @@ def check_schemas(errors: FieldErrors, versions: Iterable[Version], stored: Iter
             ):
                 root = compile_node(props)
                 roots.append(root)
-                # `has_rules` says that the schema has CEL rules, and `errors.compiles` that the caller wants
-                # CEL to be compiled. Without that, or without the library, the checks that need it are
-                # skipped.
+                # `has_rules` says that the schema has CEL rules. `errors.compiles` is False when a client
+                # checks a manifest before sending it, and a client may also lack the Python packages for CEL
+                # and for RE2 patterns. The checks that need them are then left to the server.
                 if not root.has_rules or (errors.compiles and is_installed("cel_expr_python")):
                     _check_defaults_and_rules(errors, root, schema_path, budget)
                 _check_selectable_fields(errors, version, root, f"{path}.selectableFields")

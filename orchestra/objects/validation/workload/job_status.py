@@ -2,8 +2,8 @@
 
 With `spec.managedBy`, the writer may be an external controller.
 
-An error that is added to `errors.lenient` rejects only writes that ask for all of Kubernetes' rules, such as
-requests to the REST API. Other writes get a warning, because Orchestra 0.4.0 accepted such objects.
+An error that is added to `errors.lenient` rejects only writes through Kubernetes' REST API. Writes through
+Orchestra's own gRPC API succeed with a warning, because Orchestra 0.4.0 accepted such objects.
 
 Source: Kubernetes' ValidateJobStatusUpdate.
 """

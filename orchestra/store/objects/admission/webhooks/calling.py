@@ -108,14 +108,15 @@ class WebhookCaller:
                 if state.failure is None:
                     log.warning("a webhook fails", webhook=hook.name, of=hook.configuration, why=error)
                 state.failure = failure
-            # A timeout caused by the caller's deadline is never ignored, or a caller could bypass the webhook
-            # by setting a short deadline.
+            # `fails_open` means the failurePolicy Ignore. But a timeout caused by the caller's deadline is
+            # not ignored, or a caller could bypass the webhook by setting a short deadline.
             may_pass = hook.fails_open and not (is_cut_short and why is FailureCause.TIMEOUT)
             # A node's write that the webhook's own pod needs must pass, or the webhook could never recover.
             # `snapshot` has the configurations that review this request, and caches an index of their
             # webhooks.
             is_needed = attributes.snapshot.memoized(WebhookIndex).is_needed_by_webhook_pod(attributes)
-            # For an author with a time budget for webhooks, failures are ignored whatever the failurePolicy.
+            # Only the registration of a node has a time budget for webhooks. It ignores failures whatever the
+            # failurePolicy, because the webhook's pod may be on that node, and unreachable until then.
             if not (may_pass or is_needed) and attributes.author.webhook_budget_seconds is None:
                 raise _call_failed_error(hook, failure) from None
             outcome = "ignored"
@@ -201,6 +202,7 @@ def internal_error(why: str) -> ApiError:
 
 
 def _call_failed_error(hook: Hook, failure: CallFailure) -> ApiError:
+    # The module `advice` has texts for users: why the call has failed, and what to do about it.
     remedy = advice.remedy(hook, failure.why)
     return internal_error(
         f'failed calling webhook "{hook.name}": {failure.message.rstrip(".")}. '
