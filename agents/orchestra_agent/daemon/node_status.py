@@ -79,12 +79,14 @@ class NodeStatus:
             pods=pods,
             conditions=self._conditions(),
             addresses=self._addresses(),
+            # The ranges that the node's pods use, so that it gets them again if its Node object was deleted.
             pod_cidrs=self._network.topology.node(settings.name).pod_cidrs,
             images=self._images(self._address.value),
             disk_free_bytes=facts.disk_free_bytes(settings.data_dir),
         )
         # This label says whether pods get addresses of their own, or share the node's network.
         message.labels[NETWORK_LABEL] = self._network.label
+        # `unsupported` has the reason why the node lacks each feature, or "" if it has the feature.
         if not self._runtime.unsupported.user_namespaces:
             message.labels[USER_NAMESPACES_LABEL] = "true"
         # The conditions PodsIsolated and LimitsEnforced (whether cgroups enforce resource limits).

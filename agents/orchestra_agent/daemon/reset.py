@@ -39,10 +39,13 @@ _FOLDERS: Final = (
     "spawner",
     # An overlay layer with the mount points that an image may lack.
     "mount-points",
-    # The node's key and certificates.
+    # The node's key and certificates, and a damaged copy of them that was set aside.
     "identity",
     "identity.damaged",
 )
+# "spawner.partial" is the temporary file for writing the node's tag (see `plan_reset`). "pause.lock" is held
+# while containers are frozen for a copy of their volume. NETWORK_FILE has the id of the pod network that an
+# agent without root uses.
 _FILES: Final = (
     "spawner.sock", "spawner.tag", "spawner.tag.copy", "spawner.log", "spawner.partial", "pause.lock",
     "agent.lock", NETWORK_FILE,

@@ -1,9 +1,9 @@
 """Checks whether a machine can have a pod network, in which pods get addresses of their own.
 
-The agent runs these checks when it sets up the node's network, and lets pods share that network if one of
-them fails. Each check returns a message for users about the obstacle, or "" if there is none. A rootless
-agent runs as an ordinary user, and has its pod network in a separate network namespace. `in_pod_network` runs
-a function in the namespace that has the pod network.
+The agent runs these checks when it sets up the node's network. If one of them fails, pods use the machine's
+own network instead. Each check returns a message for users about the obstacle, or "" if there is none. A
+rootless agent runs as an ordinary user, and has its pod network in a separate network namespace.
+`in_pod_network` runs a function in the namespace that has the pod network.
 
 A `NetworkLayout` has the node's InternalIP (`address`), the names of its network devices (`names`), and the
 cluster's address ranges in each IP family.

@@ -130,6 +130,7 @@ def mounts_of(
                 follows_host=mount.mountPropagation == "HostToContainer",
                 kind=kind,
                 is_bidirectional=mount.mountPropagation == "Bidirectional",
+                # Whether `read_only` also applies to the mounts below the source.
                 is_recursive=not in_image or mount.recursiveReadOnly in ("Enabled", "IfPossible"),
                 options=tuple(mount.bindMountOptions),
             )

@@ -38,7 +38,8 @@ class ElectionService:
     """Implements the Election service. Its methods raise EtcdError and the store's errors."""
 
     def __init__(self, backend: Backend, headers: HeaderFactory, rng: RandomBits) -> None:
-        # `backend` is this master's member of the replicated store, and `rng` generates the ids of leases.
+        # `backend` is this master's member of the replicated store, `headers` builds the ResponseHeader of
+        # each response, and `rng` generates the ids of leases.
         self._rng = rng
         self._store = backend.store
         self._headers = headers

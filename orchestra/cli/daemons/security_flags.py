@@ -90,6 +90,7 @@ def apply_join_string(options: Any, given_flags: set[str]) -> JoinString | None:
     Raises: OrchestraError.
     """
     from_join_flag = ",".join(options.join)
+    # JOIN_VARIABLE is the environment variable ORCHESTRA_JOIN, which keeps the token out of the process list.
     from_variable = "" if options.initial_cluster else os.environ.get(JOIN_VARIABLE, "")
     # The flags may hold other things, but the variable only a join string. So it is parsed even if it does
     # not look like one: ignoring a damaged one would start a new cluster.
@@ -163,7 +164,7 @@ def with_security(settings: MasterSettings, options: Any, join: JoinString | Non
     def file_path(flag_value: str, default_name: str) -> Path | None:
         if flag_value:
             return Path(flag_value)
-        # With an external etcd, the master keeps no such file by default.
+        # With an external etcd, there is no such file by default. Without a key file, etcd holds the keys.
         return None if settings.etcd else settings.data_dir / default_name
 
     return replace(

@@ -112,7 +112,8 @@ class RegistryAccess:
         """Returns the Dockerfile builder that the user has chosen, such as "podman", or "" for automatic.
 
         $ORCHESTRA_BUILDER applies to all folders, so a builder named there is ignored for a folder without a
-        Dockerfile, and with flags that ask for a build without one.
+        Dockerfile, and with flags that ask for a build without one: --base (the image to build on), --python
+        (the Python version to build for), --include (ignored files to add), or a command after `--`.
 
         BUILDER is the flag --builder. Its value NO_BUILDER means that a Dockerfile is ignored.
         """
@@ -187,7 +188,7 @@ class RegistryAccess:
                 elif error.status != 404:
                     raise
                 errors.append(str(error))
-        # The places to try are the configured mirrors, and then the image's own registry.
+        # The places to try are the mirrors in the file of --registries, and then the image's own registry.
         for each in load_registries(registries_file(self.session)).places(name.qualified()):
             # These come from Docker's credential helpers and config.json. The place's configured login is
             # tried before them.

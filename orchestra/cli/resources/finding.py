@@ -54,7 +54,8 @@ async def get_all(
 ) -> FoundObjects:
     """Gets objects by kind, namespace and name.
 
-    With `with_unreadable`, an object that is damaged in the store is returned with nothing but its name.
+    With `with_unreadable`, an object that is damaged in the store is returned with nothing but its name, so
+    that `orchestra delete` can still delete it.
     """
 
     async def get_one(kind: Kind, namespace: str, name: str) -> ApiObject | NotFound:

@@ -1,10 +1,12 @@
 """The part of `orchestra doctor` that examines the cluster: it fetches state through the API for the checks.
 
 The checks themselves are pure functions in `objects/findings` and `hosts/doctor`. Each returns "findings": a
-problem with its remedy. A "master" is a control plane server, and a "member" is a master in the Raft group. A
-master's "actors" are its long-running tasks, a "detour" is a connected node that cannot reach one of the
-masters, and the "edge" is the nodes' proxy for Ingresses and Gateways. An "application" is a workload as the
-dashboard lists it, and a "site" is a host name that the cluster serves.
+problem with its remedy. A "fatal" finding makes the examination fail, and any other is a warning.
+
+A "master" is a control plane server, and a "member" is a master in the Raft group. A master's "actors" are
+its long-running tasks, a "detour" is a connected node that cannot reach one of the masters, and the "edge" is
+the nodes' proxy for Ingresses and Gateways. An "application" is a workload as the dashboard lists it, and a
+"site" is a host name that the cluster serves.
 """
 
 import asyncio

@@ -6,7 +6,8 @@ such as a ReplicaSet. The command carries out one move at a time, and plans agai
 each.
 
 A `Session` has one command's parsed flags, its API client and its output. `ChangePrinter` knows the --dry-run
-mode, and marks the lines that it prints in a dry run.
+mode, and marks the lines that it prints in a dry run. A `WorkloadReader` fetches a "workload", which is an
+owner together with its pods, or gives None if the owner is gone.
 """
 
 import asyncio
@@ -114,6 +115,7 @@ async def _carry_out(session: Session, move: Move) -> str:
             workload = await reader.until(lambda workload: workload.is_settled)
     except TimeoutError:
         raise OrchestraError(f"timed out waiting for the replacement of pod {name_of(move.pod)}") from None
+    # `has_helped` is true if the expected nodes have more of the workload's ready pods than before the move.
     return "" if workload and move.has_helped(workload) else "the scheduler has chosen another node"
 
 

@@ -119,7 +119,7 @@ class MastersCalls:
         best_error: ApiError | None = None
         while True:
             endpoint = await self._connection.endpoint(attempts)
-            # The endpoint counts its open calls.
+            # The endpoint counts its open calls, so that a channel that was replaced closes after the last.
             endpoint.call_began()
             call = endpoint.cluster.Snapshot(api.SnapshotRequest(), timeout=attempts.seconds_left())
             started = False

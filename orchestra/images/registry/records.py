@@ -4,7 +4,7 @@ The masters (the control-plane processes) serve that registry. Each blob, manife
 one `ImageRecord`; the contents are files (see `disk.py`). A record's `size` is that of the content itself,
 and a manifest's `total` also includes everything that it refers to. `put()` returns the operation that stores
 a record. The registry's garbage collector removes the blobs and manifests that nothing refers to. It first
-marks them, by setting `unused_since` to the current time.
+marks them, by setting `unused_since` to the current time, and removes them if they are unused a day later.
 
 Writes are optimistic transactions that are retried after a conflict. Every removal of a blob or manifest also
 writes REMOVALS_KEY, so that one comparison shows that the records which a writer has read still exist.

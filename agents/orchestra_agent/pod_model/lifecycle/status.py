@@ -62,7 +62,7 @@ def phase_of(state: PodState) -> str:
 
 
 def is_preparing(state: PodState) -> bool:
-    """Whether the pod is starting for the first time, without a failure."""
+    """Whether the pod is starting for the first time, without a failure. Its status is then sent later."""
     return (
         phase_of(state) == "Pending"
         and state.stage in (Stage.OPENING, Stage.RUNNING)
@@ -323,7 +323,8 @@ def _add_conditions(
     if state.failure is not None and is_eviction(*state.failure):
         add_condition("DisruptionTarget", True, "TerminationByKubelet")
         status.conditions[-1].message = state.failure[1]
-    # PENDING and IN_PROGRESS are the types of the conditions of an in-place resize.
+    # PENDING and IN_PROGRESS are the types of the conditions of an in-place resize. `resize_generation` is
+    # the generation of the pod that requested the resize, and `resize_error` is why its last attempt failed.
     if status.phase not in FINISHED and state.resize_condition is not None:
         resize_type, reason, message = state.resize_condition
         if resize_type == PENDING:

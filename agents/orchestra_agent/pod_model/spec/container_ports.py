@@ -46,7 +46,10 @@ def listening_ports(pod: core.Pod, address: str) -> dict[str, list[HostPort]]:
 
 
 def published_ports(pod: core.Pod) -> list[core.ContainerPort]:
-    """Returns the ports that have a hostPort, with each containerPort replaced by the listening port."""
+    """Returns the ports that have a hostPort, with each containerPort replaced by the listening port.
+
+    The node forwards each hostPort to that port at the pod's address.
+    """
     listening = listening_ports(pod, "")
     return [
         core.ContainerPort(

@@ -46,7 +46,7 @@ class PodSandbox:
     directory: the pod's directory on the node.
     allocated: returns the pod's manifest with the resources that the node has allocated to it.
     send: delivers an event to the pod's state machine.
-    volume_failed: called with the reason why a volume is not ready.
+    volume_failed: called with the reason why a volume is not ready, for the pod's status. The wait goes on.
     leased: whether the pod is already running under the node's lease, after a restart of the agent.
     """
 
@@ -73,7 +73,11 @@ class PodSandbox:
         self._stopping = asyncio.Event()
 
     async def open(self, network: NetworkAttachment) -> None:
-        """Opens the sandbox, and sends SandboxOpened or SandboxFailed. Raises: RuntimeLost, MailboxClosed."""
+        """Opens the sandbox, and sends SandboxOpened or SandboxFailed. Raises: RuntimeLost, MailboxClosed.
+
+        `network` has the pod's IP addresses and ports. Its `connect` attaches the pod's network namespace to
+        the pod network.
+        """
         try:
             if await self._open(network):
                 await self._send(events.SandboxOpened())
@@ -100,7 +104,7 @@ class PodSandbox:
         return f"{self.pod.metadata.namespace}/{self.pod.metadata.name}"
 
     async def _open(self, network: NetworkAttachment) -> bool:
-        """Opens the sandbox. Returns False if a volume is not ready, after calling `volume_failed`."""
+        """Opens the sandbox. Returns False if the pod's volumes are released while it waits for them."""
         settings = self._context.settings
         runtime = self._context.runtime
         # This is not done in the constructor, because it fails on a full disk and then has to be retried.

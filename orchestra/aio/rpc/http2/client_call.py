@@ -174,6 +174,7 @@ class ClientCall:
         stream = self._stream = connection.sender.open()
         # The connection passes a stream's events to its owner.
         stream.owner = self
+        # `single` requires exactly one response, and `compressible` accepts compressed responses.
         self._messages = MessageBuffer(
             connection.sender,
             stream,

@@ -9,8 +9,9 @@ needs; this module drives the feeds for those. Services, EndpointSlices and the 
 agent. `Rounds` collects their changes, and sends them to all agents in batches, called *rounds*, at a limited
 rate.
 
-Before a pod is sent, `for_agent` replaces its token volume by automountServiceAccountToken, and
-`pod_for_node` converts the times in its status to the node's clock.
+Before a pod is sent, `for_agent` replaces its projected ServiceAccount token volume by
+automountServiceAccountToken, because the agent can provide the same files more cheaply. `pod_for_node`
+converts the times in the pod's status to the node's clock.
 
 The feed also starts the *drain* of each terminating pod: the wait until no node routes new connections to the
 pod, after which its agent may stop it (see `drains.py`). A drain also ends at a deadline. A *stand-in* is a
@@ -185,9 +186,10 @@ class ObjectFeed:
             self._pod_stopping(new, was_terminating=old is None)
 
     def _pod_stopping(self, pod: core.Pod, *, was_terminating: bool) -> None:
-        """Reports a terminating pod to the DrainNotifier, and to the writer of its node's pod reports.
+        """Reports a terminating pod to the DrainNotifier, and to the `pod_reports` of its node's session.
 
-        `was_terminating` means that the pod was already terminating when this leader first saw it.
+        `pod_reports` writes the pod statuses that the agent reports to the store. `was_terminating` means
+        that the pod was already terminating when this leader first saw it.
         """
         if self._terminating_before_leading is not None:
             self._terminating_before_leading[pod.metadata.uid] = pod
@@ -227,6 +229,7 @@ class ObjectFeed:
         session = self._sessions.get(node)
         if session is not None:
             sent = pod if removed else session.clock.pod_for_node(for_agent(pod))
+            # A new pod's ServiceAccount token is sent with it, so that the agent need not request one.
             token = b"" if removed else session.sign_pod_token(sent)
             session.outbox.push_pod(
                 object_key(pod), encode_update(sent, removed=removed, token=token), pod.metadata.namespace

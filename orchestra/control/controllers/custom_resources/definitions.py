@@ -3,7 +3,8 @@
 `DefinitionsReconciler` combines Kubernetes' naming and establishing controllers. `CleanupReconciler` is its
 CRD finalizer. Every master (API server) serves a custom kind once the definition is Established.
 `context.objects` is the store of API objects, and its `defined` is this master's cache of the definitions and
-their kinds. The store's `mutate` reads an object, applies a function to it, and writes it back.
+their kinds. The store's `mutate` reads an object, applies a function to it, and writes it back. Its `rng` is
+a random generator, with which a work queue adds jitter to its retries.
 
 A *name key* is a string such as `example.com/kind/Widget` that identifies a name within an API group. Only
 one definition may hold each.

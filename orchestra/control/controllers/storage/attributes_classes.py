@@ -24,6 +24,7 @@ class AttributesClassesReconciler:
     """Finishes the deletion of unused VolumeAttributesClasses. The keys are the names of the classes."""
 
     def __init__(self, context: ControllerContext) -> None:
+        # `context.objects` is the store of API objects. Its random generator adds jitter to the retries.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         # Remembers each write, so that the next reconcile can wait until the informer's cache has it.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)

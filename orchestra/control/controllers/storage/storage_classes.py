@@ -30,6 +30,7 @@ class StorageClassesReconciler:
     """Creates each built-in StorageClass that is missing. Its keys are the names of the classes."""
 
     def __init__(self, context: ControllerContext) -> None:
+        # `context.objects` is the store of API objects. Its random generator adds jitter to the retries.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self._classes = context.informers.of(STORAGE_CLASS)

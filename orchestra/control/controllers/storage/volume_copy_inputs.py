@@ -117,7 +117,11 @@ class VolumeObserver:
         return state is not None and state.is_leaving
 
     def observe(self, volume: storage.PersistentVolume | None) -> VolumeObserved | None:
-        """Returns None unless Orchestra has provisioned the volume on a node and it is not being erased."""
+        """Returns the input for a volume, or None if the controller has nothing to do with it.
+
+        It handles only the volumes that Orchestra has provisioned on a node. Of those it skips a volume whose
+        data is to be erased, because a user has deleted the volume or its claim.
+        """
         if volume is None or not volumes.node_of(volume) or volumes.is_marked_for_erasure(volume):
             return None
         found = self.caches.classes.get("", volume.spec.storageClassName)
@@ -142,7 +146,7 @@ class VolumeObserver:
             full_nodes=memory.full_nodes,
             is_leaving=self._is_leaving,
             # After a planned stop (a clean shutdown of all masters), a missing node was probably shut down
-            # too.
+            # too. It is then treated like a node that has announced its stop, and not like a crashed one.
             is_absent_after_planned_stop=liveness.after_planned_stop
             and liveness.state(volumes.node_of(volume)) is None,
             find_group=cache(partial(self._group, volume)),

@@ -33,7 +33,7 @@ class TaintToleration:
             lambda node: sum(t.effect == "PreferNoSchedule" and not shape.tolerates(t) for t in node.taints),
         )
         if not any(by_count):
-            # Every node has the count 0.
+            # Every node has the count 0, so none is preferred. Nodes that a result leaves out score 0.
             return {}
         # The highest count among those of these nodes that have room for the pod.
         _, highest = candidates.value_range({count: group & nodes for count, group in by_count.items()})

@@ -2,8 +2,8 @@
 
 A *member* is one replica of the cluster's key-value store, and `SnapshotTaker` runs as its background task.
 It captures the "machine", the key-value state machine, in an instant by copying references. The event loop
-encodes that state chunk by chunk between other work, and a thread writes the chunks. Old log files are
-removed once there are two snapshots.
+encodes that state chunk by chunk between other work, and a thread writes the chunks. The two newest
+snapshots (KEPT_SNAPSHOTS) stay on disk, and old log files are removed only once there are two.
 
 The Raft loop (`driver.py`) calls `SnapshotReceiver` and `LogTrimmer`. A "mark" is a snapshot's metadata: the
 index and term of the last entry that it includes, and the members at that point. `directory` manages the
@@ -129,6 +129,7 @@ class SnapshotTaker:
         any one entry, because each new snapshot needs an index of its own. While the disk is full, this keeps
         retrying and does not return.
         """
+        # Later entries go into a new log file, so that the current one can be removed.
         await self._log_io.run(self._directory.journal.end_segment)
         for _ in range(KEPT_SNAPSHOTS):
             await write()

@@ -159,5 +159,5 @@ def message_of(cause: str) -> str:
 
 
 def cause_from_message(message: str) -> str:
-    """Extracts the cause from a message that `message_of` made."""
+    """Extracts the cause from a condition's message that `message_of` made, for `restored_state`."""
     return message.removeprefix(_MESSAGE)
