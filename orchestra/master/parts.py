@@ -59,7 +59,8 @@ class MasterParts:
         # The port of the master's API, once it listens.
         self.port = 0
         # Returns whether this master is the first to lead after it was stopped gracefully, which means that
-        # all masters were down on purpose. See `planned_stop.py`.
+        # all masters were down on purpose. The control plane then does not treat absent nodes as crashed. The
+        # call consumes that fact, so it returns True at most once. See `planned_stop.py`.
         self.consume_planned_stop: Callable[[], bool] = lambda: False
         # Returns the tasks of this process that run under other supervisors than `supervisor`.
         self.extra_actors: Callable[[], Sequence[ActorStatus]] = lambda: ()

@@ -170,7 +170,8 @@ class RestApi:
                 handler = _not_allowed
             if non_resource is not None and non_resource.is_public:
                 # A public path is served without authentication. It needs no deadline, but a malformed
-                # `timeout` is an error on every path.
+                # `timeout` is an error on every path. `public_user` identifies the caller only for flow
+                # control, and treats invalid credentials as anonymous.
                 call.query.seconds("timeout")
                 if gate is not None:
                     _classify(gate, call, await context.public_user(gate), _right_from_url(target))
@@ -192,7 +193,8 @@ class RestApi:
         if target.plural:
             service = await aggregator.find(target.group, target.version, is_served_locally=is_served_locally)
         if service is not None:
-            # An APIService delegates this group and version to an extension API server.
+            # An APIService delegates this group and version to an extension API server. If that is the
+            # metrics server and it cannot be reached, the local `handler` answers instead.
             call.route = aggregator.route(call, service, handler)
             handler = call.route.handlers[ANY_VERB]
             is_stream = call.route.is_stream
@@ -327,6 +329,7 @@ def _required_rights(call: RestCall) -> Sequence[Attributes]:
         if route is None or route.resource is None
         else _right_for_stored_objects(call)
     )
+    # A route's `required_rights` replaces the right that the verb and the path name by those that it needs.
     return (right,) if route is None or route.required_rights is None else route.required_rights(call, right)
 
 

@@ -37,6 +37,7 @@ async def _can_i(session: Session) -> int:
     elif resource == "*":
         resource = "*.*"
     elif "." not in resource and not resource.startswith("/") and resource not in ("users", "groups"):
+        # `hint` prints to standard error, unless --quiet is given.
         session.hint(f"Warning: the server doesn't have a resource type '{resource}'")
     allowed = await session.client.can_i(
         verb, resource, namespace, name, subresource=session.options.subresource

@@ -89,8 +89,8 @@ class ClaimedVolume:
         `verb` is the type of the task, `node` is the destination or "" for the default, and `name` is the
         name of the snapshot.
         """
-        # --force lets the task delete pods that have no controller, and restore a snapshot whose files have
-        # changed. Not every command has that flag.
+        # --force lets the task delete pods that have no controller, and restore a snapshot whose files no
+        # longer match the checksum from when it was taken. Not every command has that flag.
         force = getattr(self.session.options, "force", False)
         requested = Task(id=secrets.token_hex(4), verb=verb, node=node, name=name, force=force)
 

@@ -145,7 +145,7 @@ class ServiceSupervisor:
                 stdin=subprocess.DEVNULL,
                 stdout=self._child_output,
                 stderr=self._child_output,
-                # ENVIRONMENT is a fixed PATH and LANG, so that the child does not depend on who started it.
+                # SERVICE_ENVIRONMENT is a fixed PATH and LANG, the same no matter who starts the service.
                 env=SERVICE_ENVIRONMENT | notify_variables,
                 start_new_session=True,
             )
@@ -201,6 +201,7 @@ class ServiceSupervisor:
                 self._child.terminate()
                 self._child.send_signal(signal.SIGCONT)
         elif number == signal.SIGHUP and self._child is not None and self._state.is_ready:
+            # SIGHUP makes the child read its configuration file again.
             self._child.send_signal(number)
 
     def _set_state(self, state: SupervisorState) -> None:

@@ -221,8 +221,8 @@ def _content_replaced(kind: Kind, new: Any, old: Any, now_ns: int) -> Any:
     strategy = strategy_of(kind)
     strategy.prepare_update(updated, old, now_ns)
     if kind in SCALE_TO_ZERO_KINDS and (ASLEEP in old.metadata.annotations or ASLEEP in metadata.annotations):
-        # The annotation ASLEEP marks a workload that was scaled to zero because it was idle. This update may
-        # wake it. SCALE_TO_ZERO_KINDS are the kinds that support this.
+        # The annotation ASLEEP marks a workload that was scaled to zero because it was idle. That state ends
+        # if this update sets the replicas or changes the template. SCALE_TO_ZERO_KINDS support the feature.
         from orchestra.objects.workloads.scale_to_zero_updates import update_sleep_state
 
         update_sleep_state(updated, old)

@@ -17,7 +17,7 @@ class CustomStrategy(Strategy[ApiObject]):
 
     has_generation = True
     update_requires_resource_version = True
-    # A write of the `status` subresource through the REST API updates no field of the metadata.
+    # The fields of the metadata that a write of the `status` subresource may also change: none.
     metadata_writable_via_status = ()
     # The maximum number of JSON values in an object. Custom objects may have as many as the parser accepts in
     # one document, which is more than most built-in kinds may have.

@@ -64,7 +64,7 @@ class _Group:
         return PolicyUpdate(("group", self.id), b"\x12" + varint(len(body)) + body)
 
     def selects(self, endpoint: TrafficEndpoint) -> bool:
-        """Whether an endpoint has one of the group's types (`roles`), and matches its pod selector."""
+        """Whether the group has the endpoint's `role` (pod, proxy or DNS server) and selects its labels."""
         return endpoint.role in self.definition.roles and self.definition.scope.pods.matches(endpoint.labels)
 
     def members_at(self, address: str, endpoint: TrafficEndpoint) -> list[bytes]:

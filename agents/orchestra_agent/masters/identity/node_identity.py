@@ -67,7 +67,8 @@ class NodeIdentity:
         # What is stored about the last join: the node's `name`, `joined_by` (see below), the `version` of the
         # credentials that were last issued, and the addresses of the `masters`.
         self.state = JoinState()
-        # The stub for the Identity service on the session's connection, if that has TLS.
+        # The stub for the Identity service on the session's connection, if that has TLS. The agent also
+        # requests its pods' ServiceAccount tokens through it.
         self.calls: IdentityAsyncStub | None = None
         self._settings = settings
         # What `JoinState.joined_by` would be if the node joined with the current settings: the public id of
@@ -302,6 +303,7 @@ class NodeIdentity:
             await renew_tokens()
             async for issued in calls.Renew(pb.RenewRequest(version=self.state.version)):
                 if not issued.certificate:
+                    # The master does not know the caller as a node, so there is nothing to renew.
                     return
                 async with self._saving:
                     await in_thread(self.files.save, self.state, issued)

@@ -305,7 +305,8 @@ class MasterSession:
         """Handles a Refused message. Returns the milliseconds to wait before registering again."""
         master = connection.address
         if refused.HasField("pace"):
-            # The cluster is large, and the leader asks the agent to choose any master at random.
+            # The cluster is large, and the leader asks the agent to choose any master at random. If that is
+            # a follower, it relays the next session.
             self._masters.apply_pace(refused.pace)
             if self._masters.choose_at_random(refused.masters, master) == master:
                 self._dialer.keep_for_reuse(connection)

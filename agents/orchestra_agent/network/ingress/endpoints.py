@@ -83,7 +83,8 @@ def endpoints(
     on_loopback = ip_address(node_facts.address).is_loopback
     for version in node_facts.versions:
         slices = [each for each in catalog.slices(key) if each.addressType == f"IPv{version}"]
-        # `offline` means that the objects were loaded from this node's disk, so readiness may be outdated.
+        # `offline` means that the objects were loaded from this node's disk, so readiness may be outdated. A
+        # port without ready endpoints then uses the unready ones.
         listed = endpoints_of(port, slices, node_facts.node, zone=zone, offline=catalog.offline)
         # `routable_endpoints` drops other IP versions, and link-local, multicast and unspecified addresses.
         # It keeps loopback addresses only if the node's own address is one.

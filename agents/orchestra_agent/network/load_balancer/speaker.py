@@ -59,8 +59,8 @@ class SpeakerStatus(NamedTuple):
 class Speaker:
     """The speaker of one link. Its thread starts as soon as the object is created.
 
-    `changed` is called on the event loop when `status` or `error` has changed, and `alarm` when another
-    holder seems unreachable. Raises: OSError.
+    `changed` is called on the event loop when `status` or `error` has changed. `alarm` is called when another
+    holder seems unreachable, so that the agent tests its paths to the other nodes at once. Raises: OSError.
     """
 
     def __init__(self, link: Link, changed: Callable[[], None], alarm: Callable[[], None]) -> None:

@@ -56,7 +56,8 @@ class LoadReporter:
                 # One last sample of no pods is still taken, so that the sampler closes its files.
                 self._followed.clear()
             samples = await self._sampler.sample(uids)
-            # `step` adds the samples, and returns the report to send without a query. It is usually empty.
+            # `step` adds the samples, and returns the pods to report without waiting for a query: those that
+            # are newly measured, can no longer be measured, or whose load has risen sharply.
             report = self._watch.step(self._clock.monotonic_ns(), samples)
             if report.pods:
                 self._send(report)

@@ -50,6 +50,7 @@ class HistoryMeter:
         """
         before, self._last = self._last, await self._read_totals()
         seconds = (self._last.at_ns - before.at_ns) / NS_PER_SECOND if before.at_ns else 0
+        # `rates` returns each pod's CPU and memory usage from the two snapshots.
         used = {each.uid: each.usage for each in rates(before, self._last)}
         readings = {"": metrics.Reading()}
         # `read` returns a file's text, or "" if it cannot be read. The file is /proc/net/dev.

@@ -46,7 +46,7 @@ class RolesReconciler:
             self.queue.add(_ALL)
 
     def all_keys(self) -> list[str]:
-        """Returns the only key."""
+        """Returns the keys to reconcile when the controller starts. There is only one."""
         return [_ALL]
 
     async def reconcile(self, key: str) -> ReconcileResult:

@@ -1,8 +1,8 @@
 """Maintains the Service `kubernetes` in the namespace `default`, through which pods reach the API.
 
-Its Endpoints list the running masters, as kube-apiserver's endpoint reconciler does. In this module,
-`KUBERNETES_SERVICE_KEY` is the namespace and the name of this Service. It has nothing to do with the kind
-APIService. `KUBERNETES` is the name of both this Service and the default ServiceCIDR.
+Its Endpoints list the running masters, as kube-apiserver's endpoint reconciler does. `KUBERNETES_SERVICE_KEY`
+is the namespace and the name of this Service. `KUBERNETES` is the name of both this Service and the default
+ServiceCIDR.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -57,7 +57,7 @@ class KubernetesServiceReconciler:
     def __init__(self, context: ControllerContext, masters: ApiEndpoints) -> None:
         # The random generator adds jitter to the delays of retries.
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
-        # It writes objects, and can wait until the informers' caches show those writes.
+        # `OwnWrites` writes objects, and can wait until the informers' caches show those writes.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._masters = masters
         self.informers = (
@@ -70,7 +70,7 @@ class KubernetesServiceReconciler:
             informer.subscribe(self._changed)
 
     def all_keys(self) -> list[Key]:
-        """Returns the key of the Service `kubernetes`, which is this controller's only key."""
+        """Returns the keys to reconcile when the controller starts: only that of the Service `kubernetes`."""
         return [KUBERNETES_SERVICE_KEY]
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:

@@ -8,8 +8,9 @@ its selector and namespaces, `key` is its topology key, and a negative `weight` 
 whose domain has any. A "placed" pod is bound to a node or assumed on one.
 
 `PodQuery(scopes)` counts the pods that are in all of the scopes, and `PodQuery(term=...)` the pods that
-declare that term themselves. An `Exclusion` is resolvable if evicting pods may remove it. A `NodesByValue`
-maps a number, such as a score, to the set of nodes that have it.
+declare that term themselves. An `Exclusion` has the nodes that one rule forbids, and the reason for the
+FailedScheduling message. It is resolvable if evicting pods may remove it. A `NodesByValue` maps a number,
+such as a score, to the set of nodes that have it.
 """
 
 from collections.abc import Iterator

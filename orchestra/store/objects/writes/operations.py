@@ -4,10 +4,11 @@ The verbs in `verbs/` build these requests. `chain.py` calls their methods in th
 between: `set_defaults`, `prepare`, `violations`, `warnings`, `storage_error`, `commit`.
 
 A request has the new object `obj`, the stored object `old`, and `removes`, which is whether the write deletes
-the object from the store. A "strict" write, such as any write through the REST API, is validated exactly as
-in Kubernetes, with the additional rules of the module `strict`. Other writes get only a warning for some
-mistakes that earlier releases of Orchestra accepted. Managed fields are stored in a compressed form, a
-"pack", which `prepare` puts into the object.
+the object from the store. A write is "strict" if its caller sets `write_options.strict`, as the REST API
+always does. It is validated exactly as in Kubernetes, with the additional rules of the module `strict`. Other
+writes, such as those through Orchestra's own gRPC API, get only a warning for some mistakes that earlier
+releases accepted. Managed fields are stored in a compressed form, a "pack", which `prepare` puts into the
+object.
 
 Source: the generic registry of Kubernetes' API server (k8s.io/apiserver/pkg/registry).
 """

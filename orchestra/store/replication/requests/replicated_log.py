@@ -204,6 +204,8 @@ class ReplicatedLog:
     async def propose_once(self, command: bytes) -> CommandResult:
         """Proposes a command in this leader's current term, and never again in a later term.
 
+        The election uses this to write the key that names this member as the leader in this term.
+
         Raises: StoreUnavailable.
         """
         answer = self.proposals.add(command, once=True)

@@ -202,6 +202,7 @@ def run(
         # On NFS, root may be denied a directory that the container's user can enter.
         is_entered = _enter_directory(directory, may_be_denied=True)
         _raise_open_files_limit()
+        # Without security settings, the container keeps the agent's own user and privileges.
         if config["security"]:
             step = "security context"
             # This switches to the container's user, drops privileges and installs the seccomp filter.

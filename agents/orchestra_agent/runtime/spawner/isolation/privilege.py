@@ -6,11 +6,14 @@ name:password:uid:gid:comment:home:shell in the first, and name:password:gid:mem
 This runs in a child of the spawner, the process that starts a node's containers. Besides the keys that mirror
 a securityContext, the dictionary `security` has these (`protocol.SecuritySettings` documents all):
 
-    capabilities  a mask with one bit for each capability that the container gets
-    is_ambient    whether they become ambient capabilities, so that a user other than root has them too
-    of_image      whether the container runs an image, as opposed to a program among the node's own files
-    keeps_groups  whether the process keeps the agent's supplementary groups instead of getting its own
-    devices       the paths of the node's devices that also appear in the container's /dev
+    capabilities    a mask with one bit for each capability that the container gets
+    is_ambient      whether they become ambient capabilities, so that a user other than root has them too
+    of_image        whether the container runs an image, as opposed to a program among the node's own files
+    keeps_groups    whether the process keeps the agent's supplementary groups instead of getting its own
+    named_groups    whether the process also gets the groups that list its user in /etc/group
+    hides_accounts  whether a volume covers the image's /etc/passwd or /etc/group
+    devices         the paths of the node's devices that also appear in the container's /dev
+    seccomp         "default", "" for no filter, or the path of a profile below the agent's data directory
 
 Source: credentials(7), capabilities(7).
 """
