@@ -29,9 +29,10 @@ class Violation(NamedTuple):
 
     @property
     def lenient(self) -> bool:
-        """Whether the violation is usually only a warning, because Orchestra 0.4.0 accepted such objects.
+        """Whether the earlier release Orchestra 0.4.0 accepted objects with this violation.
 
-        It fails a write only if the request asks for strict validation.
+        Such a violation fails only writes through the Kubernetes REST API, and writes of custom objects
+        through Orchestra's gRPC API. Other writes are stored with a warning, so that old clients still work.
         """
         return isinstance(self, LenientViolation)
 

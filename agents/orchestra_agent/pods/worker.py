@@ -217,7 +217,8 @@ class PodWorker(Actor[Message]):
         runtime = self._context.runtime
         own_network = self.network.can_have_own_namespace
         # Rejects a pod that needs a feature which this node lacks. `isolation` says whether containers get
-        # Linux namespaces, and `id_count` is the number of user ids in the agent's user namespace.
+        # Linux namespaces, `unsupported` has the security features that the node lacks, and `id_count` is the
+        # number of user ids in the agent's user namespace.
         failure = unsupported_pod_failure(
             self._pod,
             runtime.isolation,
@@ -301,6 +302,7 @@ class PodWorker(Actor[Message]):
             event = events.PodDeleted(
                 grace_s * NS_PER_SECOND,
                 skip_drain=not self._context.reporter.connected,
+                # Nodes route to a pod that the API shows as ready, even if it is no longer ready here.
                 is_ready_in_api=is_ready(pod),
                 # The master of a large cluster needs longer to confirm that the pod has drained.
                 extra_drain_ns=self._context.drain_delay_ns,
@@ -457,6 +459,7 @@ class PodWorker(Actor[Message]):
         await asyncio.to_thread(self._directory.remove)
         self._context.reporter.report(self.pod_report())
         await self._ignore_failure(self._context.runtime.delete_checkpoint(self.uid))
+        # This makes the agent forget the pod and its worker.
         self._context.reporter.finished(self.uid)
         self.mailbox.close()
 

@@ -263,6 +263,7 @@ async def _watch(session: Session, output: OutputFormat, selection: Selection) -
             printer.show(initial)
         try:
             async for event in _watch_events(session, kind, name, revision):
+                # Only a BOOKMARK event has no object.
                 if event.obj is None:
                     continue
                 is_repeat = event.type == "ADDED" and event.obj.metadata.resourceVersion == fetched_version

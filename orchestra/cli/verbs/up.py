@@ -82,6 +82,7 @@ def _run_up(session: Session) -> int:
     if options.fix:
         _install_nft(session)
     logging.configure(options.v)
+    # This runs the function on a new event loop. SIGINT and SIGTERM set the event `stop`.
     return run_until_stopped(lambda stop: _run_cluster(session, objects, stop))
 
 
@@ -194,6 +195,8 @@ async def _run_cluster(session: Session, objects: Sequence[ApiObject], stop: asy
             partial(_maintain, *shared_arguments, stop),
         )
 
+    # This starts the cluster's processes, runs `work`, stops them, prints the outcome and returns the exit
+    # code.
     return await run_and_report(cluster, progress, work)
 
 

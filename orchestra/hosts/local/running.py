@@ -23,6 +23,9 @@ Step: TypeAlias = Callable[[], Awaitable[None]]
 async def keep_running(cluster: LocalCluster, stop: asyncio.Event, bring_up: Step, then: Step | None) -> None:
     """Runs the step `bring_up` and then the step `then`. Returns once `stop` is set, which cancels either.
 
+    `bring_up` deploys the manifests. `then` is the work of `up` while the cluster runs, such as redeploying
+    the folder of --watch. This function also returns if `then` does.
+
     Raises: the error of a step; OrchestraError if too few masters (control plane processes) are left running.
     """
     bringing_up = asyncio.ensure_future(bring_up())

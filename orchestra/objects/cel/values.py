@@ -5,7 +5,8 @@ bool, int, float, str, bytes, None, list and dict represent themselves, so that 
 
 A value's "kind" is the name of its CEL type, such as "int" or "map". A `run` is one evaluation of an
 expression. Functions that take it charge their time to it in units of "work": a measure that Orchestra limits
-in addition to Kubernetes' cost, for operations that are slow but cost little (see `budget.py`).
+in addition to Kubernetes' cost, for operations that are slow but cost little (see `budget.py`). At that
+limit, `run.charge_work` raises an exception, which ends the evaluation.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,8 @@
 """Health checks of the masters' Raft group: leadership, quorum, disks and network links.
 
-Each check yields `Finding` objects: a fault, its remedy, and whether the fault is fatal. The command
-`orchestra doctor` and the masters (for the dashboard) call them with data that they have already fetched.
+Each check yields `Finding` objects: a fault, its remedy, and whether the fault is fatal, which means that it
+keeps the cluster from working. The command `orchestra doctor` and the masters (for the dashboard) call the
+checks with data that they have already fetched.
 
 In a `ClusterMember`, `reason` is a code for a known problem of that master, and `problem` is a sentence about
 it. `join_first_names` shortens a list for a message, as in "a, b, c, d and 3 more".

@@ -4,9 +4,9 @@ A PersistentVolumeClaim is a request for storage, which pods refer to in their v
 `strategy.py` documents each attribute and hook of a strategy.
 
 A violation that is added to `errors.lenient` rejects only writes through the Kubernetes REST API. Other
-writes, such as those through Orchestra's gRPC API, just get a warning, because Orchestra 0.4.0 accepted such
-objects. `errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours
-differs.
+writes, such as those through Orchestra's gRPC API, are stored with a warning, because the earlier release
+0.4.0 accepted such objects. `errors.with_kubernetes_*` records the field path or reason that Kubernetes
+reports, where ours differs.
 """
 
 from collections.abc import Iterator, Sequence

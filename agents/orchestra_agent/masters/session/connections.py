@@ -176,7 +176,7 @@ class MasterDialer:
         await asyncio.Event().wait()
 
     def probe_all_masters(self) -> None:
-        """Makes `retry_masters` test every master now. The leader asks for this."""
+        """Makes `retry_masters` test every master now. The leader may ask for this as a session begins."""
         self._probe_requested.set()
 
     async def retry_masters(self, current: str, leader: str, report: Callable[[bool], None]) -> None:
@@ -251,6 +251,7 @@ class MasterDialer:
     def retire_if_replaced(self, old: MasterConnection) -> None:
         """If there is a replacement connection, takes over `old` and keeps it open until `close_retired`."""
         if self._replacement is not None:
+            # This records which master was lost, and which one has answered last.
             self._masters.on_switch(old.address, self._replacement.address)
             self._session_accepted.clear()
             task = asyncio.get_running_loop().create_task(

@@ -151,7 +151,8 @@ class _Flow:
         else:
             self._socket = datagram_socket(endpoint.host, endpoint.port, connect=True)
         self.endpoint = endpoint
-        # Whether the flow has ended because nothing listens at the endpoint.
+        # Whether the flow has ended because nothing listens at the endpoint. The code that holds datagrams
+        # until a pod has started reads this, to learn that the pod does not listen yet.
         self.is_refused = False
         self._port = port
         self._client = client

@@ -105,9 +105,10 @@ class NetworkAttachment:
         """On a rootless node, decides whether a new pod joins the pod network or shares the node's network.
 
         A pod whose containers all run on the node's own files shares the node's network, so that it reaches
-        the machine's localhost. Such a container has no image, or a "pushed folder": an image with only /app.
-        The exceptions are the node's ingress proxy, and pods that need their own network for Pod Security,
-        sysctls or a NetworkPolicy.
+        the machine's localhost. Such a container has no image, or a "pushed folder": an image from the
+        cluster's own registry that has only /app, and takes all other files from the node. The exceptions are
+        the node's ingress proxy, and pods that need their own network for Pod Security, sysctls or a
+        NetworkPolicy.
         """
         spec = self._pod.spec
         images = self._context.images
@@ -162,7 +163,8 @@ class NetworkAttachment:
                     containers, context.ports, context.node.address, previous_status
                 )
             else:
-                # Only the hostPorts need ports of the node. A stand-in container carries them all.
+                # Only the hostPorts need ports of the node. `reserve_ports` takes containers, so the
+                # hostPorts are put into one Container message, which is never run.
                 published = core.Container(ports=published_ports(self._pod))
                 if netns.pod_network.is_rootless:
                     await free_fixed_ports([published], context.node.address)

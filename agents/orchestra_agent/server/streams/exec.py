@@ -100,9 +100,11 @@ async def run_command(call: StreamCall, request: streams.StreamRequest, worker: 
     try:
         # `call` is the client's gRPC stream. Each keyword of `send` is a field of the message to the client.
         await call.send(opened=True)
+        # `receive` starts a task that passes each message from the client to this function.
         call.receive(Stdin(files[0] if options.stdin or options.tty else None, tty=options.tty).write)
         async with asyncio.TaskGroup() as tasks:
             for source, field in zip(outputs, ("data", "stderr"), strict=False):
+                # `copy` reads the file to its end, and sends its bytes in that field of the messages.
                 tasks.create_task(call.copy(source, field))
             code = await command.ended
             ended = True

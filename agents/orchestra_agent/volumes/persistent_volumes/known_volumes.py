@@ -6,13 +6,12 @@ that was moved away or erased is kept for a while too, since it explains why the
 
 Each object is a file in DATA_DIR/held. In memory they are in `last_known` of the catalog, which is the
 agent's cache of the volumes that the master lists. The catalog's `erased` has the volumes that this node has
-erased, but that a restored store lists again. A volume's "version" is a counter in an annotation, which
-unlike the resourceVersion can be compared across a restore. `catalog.is_outdated` is true if the master's
-object has a lower version than the saved one.
+erased, but that a restored store lists again; the node reports an error for them instead of setting them up.
+A volume's "version" is a counter in an annotation, which unlike the resourceVersion can be compared across a
+restore. `catalog.is_outdated` is true if the master's object has a lower version than the saved one.
 
 A volume is "marked for erasure" after a user has deleted it or its claim, if its reclaim policy is Delete.
-Its
-"home" is its folder on the node, which has the data in a subfolder.
+Its "home" is its folder on the node, which has the data in a subfolder.
 """
 
 import asyncio

@@ -450,6 +450,7 @@ class _Pool:
 
     def release(self, connection: HttpConnection) -> None:
         """Keeps a connection whose response has been read to its end, and closes any other."""
+        # `recycle` prepares the connection for another request, and returns whether it can carry one.
         if not connection.recycle() or connection.endpoint not in self.endpoints:
             connection.close()
             return

@@ -181,7 +181,8 @@ class SharedTable:
     def chunks_after(self, position: TablePosition) -> list[Chunk] | None:
         """Returns the chunks from an earlier position to the current one.
 
-        Returns None if the table has dropped a removal that an agent at that position may lack.
+        Returns None if the table has dropped a removal that an agent at that position may lack. The caller
+        then ends the session, and the agent has to start a new one.
         """
         if (chunks := self._chunks_since(position)) is not None:
             return chunks

@@ -108,7 +108,7 @@ class ConfigFeed:
 
     def _stored_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         """Sends a changed ConfigMap or Secret, or its deletion, to the nodes whose pods refer to it."""
-        # It is `new`, or `old` after a deletion.
+        # `latest` returns `new`, or `old` after a deletion.
         obj = latest(old, new)
         users = self._reference_counts.get(
             (kind_of(obj).singular, obj.metadata.namespace, obj.metadata.name), ()

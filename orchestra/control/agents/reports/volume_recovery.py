@@ -46,7 +46,7 @@ TAKEOVER_NS: Final = 24 * 3600 * NS_PER_SECOND
 # provisioning.
 _RECORD_ANNOTATIONS: Final = (
     COPIES,
-    REPLICA_STATE,
+    REPLICA_STATE,  # The state of the volume's replica.
     VERSION,
     volumes.COPY_NODES,  # The other nodes that have a copy.
     volumes.HOLD,  # Why no pod may start with the volume now.
@@ -184,7 +184,9 @@ def _set_aside(volume: storage.PersistentVolume, copies: Copies, node: str, now_
     """Queues a chore, ahead of all others, that keeps a node's data as a snapshot. Returns its name."""
     version = version_of(volume)
     name = f"{SET_ASIDE}{version.generation}-{version.serial}"
+    # A `Copy` has a name, a node, a path within the volume's folder, and the Unix time at which it was made.
     kept = Copy(name, node, f"{SNAPSHOTS_FOLDER}/{name}", now_ns // NS_PER_SECOND)
+    # The text describes the data in the Kubernetes Event about the chore.
     copies.chores.insert(0, Cleanup(node, "its own data of the volume", keep=kept))
     write_copies(volume, copies)
     return name

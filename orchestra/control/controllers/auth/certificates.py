@@ -3,6 +3,7 @@
 `SigningReconciler` combines Kubernetes' CSR signer and CSR cleaner. `RootCaReconciler` is its root CA
 publisher. The master passes both an implementation of the `Authority` protocol. The controller framework
 waits until a reconciler's `informers` are synced, queues `all_keys`, and calls `reconcile` for queued keys.
+The result DONE means that a key waits for the next change, and `requeue_at` also queues it at a given time.
 """
 
 import contextlib

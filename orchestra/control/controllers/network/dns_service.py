@@ -53,7 +53,10 @@ class DnsServiceReconciler:
             self.queue.add(DNS_SERVICE)
 
     async def reconcile(self, key: Key) -> ReconcileResult:
-        """Creates the Service, preferably at the tenth address. Deletes it if its address is out of range."""
+        """Creates the Service, preferably at the tenth address. Deletes it if its address is out of range.
+
+        The result DONE means that the key is not reconciled again until a change queues it.
+        """
         services, cidrs, namespaces, addresses = self.informers
         await self._writes.wait_until_cached(key, services)
         default_cidr = cidrs.get("", KUBERNETES)

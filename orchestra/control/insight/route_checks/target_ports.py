@@ -6,8 +6,8 @@ and its sockets are "shared" if it uses its node's network.
 
 Each result is an `Observation`: sentences about the Service ("it") with the state BAD (requests fail) or BUSY
 (a warning), advice, and the RBAC permissions that a user needs to see them. A warning `is_minor` if it will
-probably go away by itself. `listing` returns the permission to list a kind, and `command` formats an
-`orchestra` command line.
+probably go away by itself. Its `cause` classifies the fault, and its `pod` names a pod that does not listen.
+`listing` returns the permission to list a kind, and `command` formats an `orchestra` command line.
 """
 
 import json

@@ -2,8 +2,9 @@
 
 A structural schema declares every field and its type outside of allOf, anyOf, oneOf and not. The subschemas
 under those four keywords, called "alternatives" here, may only restrict values. `check_schemas`, the entry
-point of this package, calls this module first. Time is charged to a budget in "steps" of about a microsecond.
-`Props` is the message JSONSchemaProps, which holds one schema or subschema.
+point of this package, calls this module first. Time is charged to a budget in "steps" of about a microsecond,
+and `budget.spend` aborts the check with an exception when none are left. `Props` is the message
+JSONSchemaProps, which holds one schema or subschema.
 
 Source: https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/
 """

@@ -21,7 +21,10 @@ _CONTROL: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 
 
 class UnservableRule(Exception):
-    """A routing rule cannot be served as it is written. The message explains why, for users."""
+    """A routing rule cannot be served as it is written. The message explains why, for users.
+
+    The caller then configures HAProxy to answer the rule's requests with an error, such as the status 500.
+    """
 
 
 def digest(*parts: object) -> str:

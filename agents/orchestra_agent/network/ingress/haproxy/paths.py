@@ -7,9 +7,10 @@ bytes that a HAProxy map cannot hold stay encoded. The backend gets the path as 
 segments are resolved. This module does no I/O.
 
 A `routes.Match` is the path condition of a routing rule: an exact path, a prefix or a regular expression
-("pattern"). `UnservableRule` means that the proxy cannot serve that routing rule. All other "rules" here are
-lines of HAProxy's configuration. `escape_word` makes a text one word of such a line, `escape_format` doubles
-the `%` of literal text in a log-format string, and `quote_argument` quotes a converter's argument.
+("pattern"). `UnservableRule` means that the proxy cannot serve that routing rule, and will answer its
+requests with an error instead. All other "rules" here are lines of HAProxy's configuration. `escape_word`
+makes a text one word of such a line, `escape_format` doubles the `%` of literal text in a log-format string,
+and `quote_argument` quotes a converter's argument.
 """
 
 import re
