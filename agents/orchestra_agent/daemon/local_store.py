@@ -74,7 +74,8 @@ class StoredState(NamedTuple):
     volumes: bytes = b""
     # The routes and certificates of the ingress proxy.
     ingress: bytes = b""
-    # The NetworkPolicies. None if the file is damaged, which is not the same as having no policies.
+    # The NetworkPolicies. None if the file is damaged. Pods then wait to start until a master has sent the
+    # policies again.
     policies: bytes | None = b""
 
 

@@ -19,7 +19,8 @@ def run_master_command(session: Session) -> int:
     """Runs a master until it is stopped. Returns the exit code."""
     if session.arguments:
         raise UsageError(f"master takes no arguments, got {session.arguments[0]!r}")
-    # Import `cryptography.x509` with a slow part left out, before another module imports it in full.
+    # This imports `cryptography.x509` without compiling its slow regular expressions, which shortens the
+    # start. It has to run before another module imports that package.
     import_x509()
     # `sources` merges the command line, the environment and the file. `config` turns the flags into settings
     # with `settings_of`. On SIGHUP it updates those of the RELOADABLE flags; the others need a restart.

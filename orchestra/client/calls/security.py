@@ -136,7 +136,10 @@ class SecurityCalls:
     async def create_join_token(
         self, *, master: bool = False, ttl_seconds: int = 86400, uses: int = 0, description: str = ""
     ) -> pb.CreateJoinTokenResponse:
-        """Creates a join token. The response has its join string, with which a new node joins the cluster.
+        """Creates a token with which a new node joins the cluster.
+
+        The response has the "join string" to give to that node: one text with the token, the CA's public key
+        and the masters' addresses.
 
         master: makes it a token for a new master instead.
         ttl_seconds, uses: how long and how often it can be used; 0 for no limit.

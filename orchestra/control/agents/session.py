@@ -107,8 +107,8 @@ class AgentSession:
         # restart was announced), and whether the spawner will call the master in the meantime.
         self.restarting_seconds: int | None = None
         self.spawner_calls = False
-        # Other agent processes that have tried to register under this node's name: the monotonic time of the
-        # first attempt in nanoseconds, by their `instance`.
+        # Other agent processes that were refused because this session has their node's name: the monotonic
+        # time of the first attempt in nanoseconds, by their `instance`.
         self.competing_instances: dict[str, int] = {}
         # Set when the agent has answered the last request to test its connectivity to every master.
         self.has_tried_masters: asyncio.Event | None = None
@@ -120,7 +120,7 @@ class AgentSession:
         """Whether the agent is probably still running although this session ends.
 
         Either it has opened a newer session already, or the stream broke on its way through a relaying
-        master.
+        master. The leader then waits for the agent to reconnect.
         """
         if self.restarting_seconds is not None:
             return False

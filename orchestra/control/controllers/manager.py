@@ -108,6 +108,7 @@ class ControllerGroup:
         )
         workers = settings.workers
         self.nodes = NodeLifecycleReconciler(context)
+        # Tracks the kinds that extension API servers (APIServices) serve, and caches their objects' metadata.
         self._apis = apis = AggregatedApis(context)
         garbage_collector = GarbageCollector(context, apis)
         # Imports and starts the HorizontalPodAutoscaler controller once the cluster has an autoscaler.

@@ -203,7 +203,7 @@ class MasterNetwork:
 def _service_hosts(ranges: ClusterRanges) -> list[str]:
     """Returns the names and addresses by which pods call the Service `kubernetes`.
 
-    If a node cannot give pods their own IP addresses, it serves it at 127.BLOCK.X.Y instead. BLOCK is one of
+    A node that cannot give pods their own IP addresses serves that Service at 127.BLOCK.X.Y. BLOCK is one of
     LOOPBACK_BLOCKS, and X.Y are the last two bytes of the cluster IP, which is `ranges.api_address`.
     """
     parts = (KUBERNETES, "default", "svc", ranges.domain)

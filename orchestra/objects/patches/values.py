@@ -94,7 +94,7 @@ def json_equal(one: Any, other: Any) -> bool:
 
 
 def identity(value: Any) -> Hashable:
-    """Returns a hashable key for a JSON value. Two keys are equal exactly if same() holds for the values."""
+    """Returns a hashable key for a JSON value. Two keys are equal exactly if their values are json_equal."""
     if isinstance(value, bool):
         return "bool", value
     if isinstance(value, list):

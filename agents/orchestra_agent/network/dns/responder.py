@@ -160,6 +160,7 @@ class DnsResponder:
         self, query: Message, aliases: list[RR], question: DnsQuestion, limit: int, client: str
     ) -> bytes | asyncio.Task[bytes]:
         if not self._quota.take(client):
+            # Too many queries are waiting, so reply at once: with an expired cached answer, or with SERVFAIL.
             stale = self._forwarder.stale_or_servfail(question)
             return _encode(query, aliases, self._keep_search_going(question, stale), limit)
 

@@ -122,7 +122,10 @@ class PodLinks:
         await in_thread(devices.connect_pod, layout, number, namespace, self.mtu)
 
     async def wait_for_starts(self) -> None:
-        """Waits for a pause in a burst of pod starts, but for two seconds at most."""
+        """Waits for a pause in a burst of pod starts, but for two seconds at most.
+
+        `routing/node_routes.py` calls this before it checks all pods' devices, which would block new pods.
+        """
         for _ in range(_START_PERIODS_MAX):
             if time.monotonic() >= self._last_connect_at + _POD_START_SECONDS:
                 return
@@ -225,6 +228,7 @@ def host_port_frontends(
             # traffic.
             if is_assigned(str(host_ip)):
                 frontend = NatFrontend(host_ip, PROTOCOL_NUMBERS[port.protocol], port.hostPort)
-                # The rank is the reason for the frontend, and decides who wins if several want the same one.
+                # If several frontends have the same address and port, the lowest rank wins. NODE is the rank
+                # of hostPorts and node ports.
                 frontends[frontend] = NatTarget(Rank.NODE, (Address(str(pod_ip), port.containerPort),))
     return frontends

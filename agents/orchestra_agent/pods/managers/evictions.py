@@ -166,6 +166,7 @@ class EvictionManager:
             for worker in self._registry.active_workers()
             # OPENING: the pod's volumes and sandbox are being prepared.
             if worker.state.stage in (Stage.OPENING, Stage.RUNNING)
+            # Static pods, and pods with a system-critical priority, are never evicted.
             and not pressure.is_never_evicted(worker.pod)
         ]
 
@@ -176,7 +177,7 @@ class EvictionManager:
                 await self._candidate_by_disk(worker, shortage.signal) for worker in workers.values()
             ]
             # A pod with PersistentVolumeClaims may be unable to run on another node, and its volumes stay
-            # here. So it is evicted only if its other files make up a real part of the missing space.
+            # here. So it is evicted only if its other files make up at least a tenth of the missing space.
             candidates = [
                 each
                 for each in candidates
@@ -263,7 +264,7 @@ def _exceeded_limit(worker: PodWorker) -> str | None:
         # The working directory that a container without a workingDir gets.
         work = directory.work(container.name)
         state = worker.state.container(container.name)
-        # The writable layer of the container's current start. It does not exist on every node.
+        # The writable layer of the container's current start: the files that it wrote outside of volumes.
         layer = directory.layer(container.name, state.run if state is not None else 0)
         containers[container.name] = sum(disk_use(path).size for path in (logs, work, layer))
     return exceeded_limit_message(pod, volumes, containers, directory.disk_use().size)

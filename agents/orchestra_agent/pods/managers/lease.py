@@ -46,8 +46,8 @@ class NodeLease:
     async def wait_until_held(self) -> None:
         """Waits until the node holds a lease that the spawner enforces. Leased pods start only then.
 
-        A lease in its last third does not count: `run` has stopped the leased pods by then, and would miss a
-        new one.
+        A lease in its last third does not count: `run` has stopped the leased pods by then, and would not
+        stop a pod that starts afterwards.
         """
         if not self._registration.lease_wanted:
             self._session.request_lease()

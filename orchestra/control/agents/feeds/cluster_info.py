@@ -25,7 +25,8 @@ class WelcomeSender:
     Args:
         master: this master's name.
         masters: returns the API addresses of all masters.
-        lease_ms: the duration of a node's lease.
+        lease_ms: the duration of a node's lease. That is how long a node that cannot reach a master may
+            keep running the pods that must never run on two nodes at once.
         nodes: returns the number of nodes in the cluster.
         large_nodes: the number of nodes above which the cluster is large.
         liveness: the connection states of all nodes, from which controllers tell that a node is down.

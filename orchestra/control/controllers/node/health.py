@@ -79,7 +79,8 @@ class NodeHealth:
 
         For LOST, it is when the node was lost. For AWAITED (not connected since the master started) and
         RESTARTING (disconnected for an announced restart), it is the deadline for connecting. For
-        SHUTTING_DOWN (its machine is), it is when the critical pods are evicted. For CONNECTED, it is None.
+        SHUTTING_DOWN (the machine has announced its shutdown), it is when the node's critical pods are
+        evicted. For CONNECTED, it is None.
         """
         connection = self._liveness.state(name)
         if connection is None:

@@ -93,7 +93,8 @@ class RoutingReconciler:
             [*map(key_of, self._ingresses.list()), *((ns, name) for _, ns, name in in_table)]
         )
         self._running_reconciles = 0
-        # Set once all keys in `_initial_keys` are reconciled.
+        # Set once all keys in `_initial_keys` are reconciled. `controllers.py` waits for that before it adds
+        # the fronts to the table and starts to write statuses.
         self.caught_up = asyncio.Event()
         if not self._initial_keys:
             self.caught_up.set()
@@ -117,8 +118,8 @@ class RoutingReconciler:
             or new is None
             or old.spec != new.spec
             or old.metadata.annotations != new.metadata.annotations
-            # A label marks the Ingresses that the command `orchestra up` has created. Their rules have a
-            # lower precedence.
+            # A label marks the Ingresses that `orchestra up` has generated for the applications that it
+            # deploys. Their rules have a lower precedence than those that users write.
             or is_made_by_up(old) != is_made_by_up(new)
         ):
             # `latest` returns `new`, or `old` if the object was deleted.
@@ -223,6 +224,7 @@ class RoutingReconciler:
         is_slow = size_of(ingress) > _INLINE_PATHS_MAX or any(
             each.endswith(_REGEX_ANNOTATION_SUFFIXES) for each in ingress.metadata.annotations
         )
+        # "ingress" is the name of the queue in which the work waits for a thread.
         return await compute_in_thread_if(
             is_slow,
             partial(translate, ingress, IngressDependencies(services, certificates, secured)),

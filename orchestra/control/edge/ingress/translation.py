@@ -170,8 +170,8 @@ class _Translator:
             raise PatternError("the patterns of this Ingress are too complex together")
 
     def translate(self) -> Translation:
-        # A canary Ingress asks for a share of another Ingress's requests, so it must not take over those
-        # paths.
+        # A canary Ingress (an annotation of ingress-nginx) asks for a share of another Ingress's requests. It
+        # gets no rules at all here, so that it does not take over that Ingress's paths.
         rules = {} if self._settings.is_canary else self._rules()
         certificates = {} if self._settings.is_canary else self._certificates(rules)
         secured = frozenset(host for host, found in certificates.items() if host and found.covers(host))

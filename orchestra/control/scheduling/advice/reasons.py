@@ -36,7 +36,7 @@ _OPERATORS: Final = {"In": "in", "NotIn": "notin", "Gt": ">", "Lt": "<"}
 class RejectionReason:
     """One thing that keeps a pod off a node, or off all nodes."""
 
-    # A category such as "resource", "taint", "label" or "spread". It appears in the JSON output.
+    # A category such as "resource", "taint", "label" or "spread", for the JSON output of `orchestra why`.
     kind: str
     # For a reason of one node, the words that follow the node's name, such as "is cordoned".
     text: str

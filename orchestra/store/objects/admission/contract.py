@@ -151,9 +151,11 @@ class Request(Generic[ObjectT_co]):
         return error
 
     def refuse_if_strict(self, why: str) -> None:
-        """Reports a problem that Kubernetes refuses and Orchestra 0.4.0 accepted.
+        """Reports a problem that Kubernetes refuses, but that the earlier release Orchestra 0.4.0 accepted.
 
-        A strict write, such as one through the REST API, fails with Forbidden. Other writes get a warning.
+        Writes through the REST API, and writes of custom objects through Orchestra's own gRPC API, are
+        strict, and fail with Forbidden. Other gRPC writes and those of Orchestra's controllers succeed, so
+        that what worked with that release still works. A gRPC client gets `why` as a warning.
         """
         if self.write_options.strict:
             raise self.forbidden(why)

@@ -98,8 +98,9 @@ class Evictor:
                 # should get that error, and not wait for this pod's budget.
                 request.prepare(self._clock.wall_ns())
                 if write_options.strict:
-                    # A strict request is one through the REST API. Kubernetes' clients compare the exact
-                    # message, and would retry by themselves if the response had a Retry-After.
+                    # `strict` is set for an eviction through the REST API. Kubernetes' clients compare the
+                    # exact message, and would retry by themselves if the response had a Retry-After. Other
+                    # callers, such as clients of Orchestra's own gRPC API, get the detailed error.
                     raise TooManyRequests(f"{_REFUSED}.", violations=error.violations) from None
                 raise
         return request

@@ -104,7 +104,10 @@ def is_about_to_be_deleted(owner: apps.StatefulSet, claim: VolumeClaim) -> bool:
 def ties_to_node(
     claim: VolumeClaim, volume: storage.PersistentVolume | None, classes: Sequence[storage.StorageClass]
 ) -> bool:
-    """Whether the claim's data is or will be on one node only. `volume` is its bound volume, if any."""
+    """Whether the claim's data is or will be on one node only. `volume` is its bound volume, if any.
+
+    A pod with such a claim is replaced only after that node has confirmed that the pod has stopped.
+    """
     # A volume that Orchestra's built-in provisioner has not created is on one node only if its type is
     # `local`.
     if volume is not None and not volumes.is_provisioned(volume):

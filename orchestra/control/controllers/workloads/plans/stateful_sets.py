@@ -110,7 +110,8 @@ def plan(observed: StatefulSetObserved, now_ns: int) -> StatefulSetPlan:
         delete=tuple(ordinals.pods[ordinal] for ordinal in delete),
         # Active pods are deleted gracefully. Finished pods are removed, which needs no grace period.
         remove=tuple(finished[:PODS_PER_RECONCILE_MAX]),
-        # Pods whose Ready time is in the future, because of a fast clock, get that time reset.
+        # A master with a fast clock may have written a Ready time that is in the future, which would delay
+        # the pod's availability. That time is reset to the present.
         reset_ready=ready_in_future(active, min_ready_seconds, now_ns),
     )
     return StatefulSetPlan(actions, next_available_at(active, min_ready_seconds, now_ns), waiting)
@@ -213,6 +214,7 @@ def new_pod(observed: StatefulSetObserved, ordinal: int) -> core.Pod:
     revision = observed.update
     template = observed.owner.spec.template
     if ordinal not in _updated_ordinals(owner):
+        # This is None if the revision holds other data than a pod template, as a third party's may.
         old_template = template_in(observed.current)
         if old_template is not None:
             revision = observed.current
