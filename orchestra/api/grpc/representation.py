@@ -111,7 +111,7 @@ def _planned_objects(request: Any) -> tuple[ApiObject, ...]:
             raise BadRequest(f"a planned object may have {_PLANNED_BYTES_MAX} bytes")
         # Admission treats these like stored objects, and relies on those being valid.
         obj = with_defaults(obj)
-        # A lenient violation is one that the gRPC API only warns about.
+        # A lenient violation is one that the gRPC API only warns about, because release 0.4.0 accepted it.
         if violations := [violation for violation in validate_create(obj) if not violation.lenient]:
             raise invalid(kind_of(obj).kind, obj.metadata.name, violations)
         planned.append(obj)

@@ -79,6 +79,7 @@ async def tunnel_to(
             await anext(outputs, None)
             yield Tunnel(outputs, outbox)
     finally:
+        # Nothing reads the pipe any more, so this drops its buffered bytes and all later writes.
         outbox.discard()
 
 

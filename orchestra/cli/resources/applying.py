@@ -43,6 +43,7 @@ class Applier:
     async def read(cls, session: Session) -> "Applier":
         """Checks the flags and loads the manifests. Raises: UsageError, Reported, ApiError."""
         options = session.options
+        # This raises if the command line has positional arguments.
         session.reject_arguments()
         if options.force_conflicts and not options.server_side:
             raise UsageError("--force-conflicts only works with --server-side")
@@ -69,6 +70,7 @@ class Applier:
         # In a dry run, the objects that earlier steps would have created.
         self._planned = PlannedObjects()
         self.objects = namespaces_first(self.loaded.objects)
+        # Objects without a namespace get this one. If it was given with -n, no object may name another.
         set_namespaces(self.objects, session.settings.namespace, session.settings.is_namespace_explicit)
         if options.selector:
             selector = parse_label_selector(options.selector)

@@ -146,7 +146,7 @@ COMMANDS = (
                 (*_COMMON_FLAGS, Flag("sudo", "Run the command as root.", type="bool")),
                 "orchestra fleet run --sudo -- apt-get update",
                 fleet_commands.run,
-                # It accepts the arguments after `--`.
+                # `takes_command` makes this subcommand accept the arguments after `--`.
                 takes_command=True,
             ),
         ),

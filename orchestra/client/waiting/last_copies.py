@@ -74,5 +74,5 @@ async def _claims_without_last_copy(client: Client, node: str) -> dict[str, str]
     }
 
 
-# An alias for programs that use the name of an earlier release.
+# This function's name in an earlier release, kept so that programs which import it still work.
 last_copies = wait_for_last_copies

@@ -60,7 +60,8 @@ class _NodeSummary(NamedTuple):
 
     # Its creationTimestamp, in Unix seconds.
     created: int
-    # The value of PROXY_LABEL: "true", "false", or "" if it is not set.
+    # The value of PROXY_LABEL (orchestra.dev/proxy): "true" selects the node for the proxy, "false" excludes
+    # it, and "" means that the label is not set.
     proxy_label: str
     # Whether the node has an agent, of a release that can run the proxy.
     supports_proxy: bool

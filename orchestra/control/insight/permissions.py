@@ -47,6 +47,6 @@ class CallerPermissions:
 
     @property
     def hidden(self) -> list[str]:
-        """The resources that were checked, and for which every check was denied."""
+        """The resources for which every check was denied. A response names them, to say what it omits."""
         granted = {attributes.resource for attributes, answer in self._answers.items() if answer}
         return sorted({attributes.resource for attributes in self._answers} - granted)

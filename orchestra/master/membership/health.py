@@ -39,7 +39,11 @@ class MemberHealth:
         self._recorded: dict[int, str] = {}
 
     def conditions(self) -> Mapping[int, MemberCondition]:
-        """The conditions of unhealthy members, by id."""
+        """The conditions of unhealthy members, by id.
+
+        These are a problem of this member's own disk, the silent members, and the "lagging" followers, which
+        respond but have a slow disk or are far behind the leader's log.
+        """
         own = self._member.disk_condition()
         active = self._member.active_member_ids() or ()
         # A member may have come back since the last check.

@@ -33,6 +33,7 @@ class ClusterTrustBundleStrategy(Strategy[ClusterTrustBundle]):
     """The strategy for ClusterTrustBundles. A bundle's name must begin with its signerName, if it has one."""
 
     update_requires_resource_version = True
+    # The generic check only requires the name to be valid in a URL path. `validate` checks the rest.
     name_syntax = "path_segment"
     has_generation = False
     columns = ("NAME", "SIGNERNAME")

@@ -3,8 +3,8 @@
 A LimitRange sets defaults and bounds for the resources of each container, pod and PersistentVolumeClaim in a
 namespace. The base class in `strategy.py` documents each attribute and hook of a strategy.
 
-A violation that is added to `errors.lenient` rejects only strict writes, such as those through the REST API,
-which follows Kubernetes. Other writes just get a warning, because Orchestra 0.4.0 accepted such objects.
+A violation that is added to `errors.lenient` rejects only writes through Kubernetes' REST API. Writes through
+Orchestra's own gRPC API succeed with a warning, because the earlier release 0.4.0 accepted such objects.
 """
 
 from collections.abc import Sequence

@@ -31,17 +31,18 @@ class Author:
     uid: str = ""
     extra: Mapping[str, Sequence[str]] | None = None
     # Adds an annotation to the request's audit event. The arguments are the key, the value, and the kind of
-    # the object whose content the value contains (None if it contains no object's content).
+    # the object whose content the value contains (None if it contains no object's content). The annotation is
+    # dropped if the audit log does not record the content of objects of that kind.
     annotate: Callable[[str, str, Kind | None], None] = _discard_annotation
     # Returns the time until the caller's deadline, or None if the caller has no deadline.
     seconds_left: Callable[[], float | None] = lambda: None
     # Whether the writes bypass all webhooks and policies. docs/webhooks.md lists the exempt writes.
     is_exempt: bool = False
     # If set, webhooks and policies see this author's updates of a whole object as updates of this
-    # subresource.
+    # subresource. A controller sets it for a write that Kubernetes' controller makes through a subresource.
     subresource: str = ""
     # If set, the total time for all webhooks of one write. A webhook that fails is then ignored, regardless
-    # of its failurePolicy.
+    # of its failurePolicy. It is set for the writes that register a node.
     webhook_budget_seconds: float | None = None
     # Returns a context manager that a write enters while it waits for a webhook. A controller's pool of
     # worker tasks (`worker_pool.py`) uses it to start another task in the meantime.

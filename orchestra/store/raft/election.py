@@ -4,6 +4,8 @@ A member is one replica of the store, inside a master (a control plane server). 
 id, and `state.node` is this member's own. Time is counted in ticks. The election timeout is random, between
 `settings.election_ticks` and twice that, and `state.election_elapsed` counts up to it. A configuration is a
 membership of the group. During a change of members, its `all_voters` has both the old and the new voters.
+`state.is_vote_unsaved` is true until this member's term and vote are on its disk. `state.outbox` has the
+messages to send, and a message's `frm` is its sender.
 
 There are three additions to standard Raft. They affect only timing, not safety:
 
@@ -188,7 +190,7 @@ def has_live_leader(state: RaftState) -> bool:
     """Returns whether this member ignores vote requests because it has recently heard from a leader.
 
     This is leader stickiness (thesis §4.2.3, §6.2). It keeps a partitioned or removed member from deposing a
-    working leader.
+    working leader. The setting `check_quorum` turns it on, as in etcd.
     """
     if not state.settings.check_quorum:
         return False

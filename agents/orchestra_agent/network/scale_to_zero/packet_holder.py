@@ -9,11 +9,12 @@ have an endpoint that listens, the packet traverses them again and is forwarded 
 passes through the agent. If the agent dies, a held packet is lost and the client retransmits it.
 
 `loader.py` creates the holder, and `KernelServices`, which writes the rules, calls `attach`, `release` and
-`detach`. It `is_current` while the kernel has those rules, unchanged by other programs. A `Ruleset` is the
-agent's model of the rules. A *frontend* is an IP address, protocol and port that clients connect to. Its
-*owner* is the namespace and name of its Service. Its *target* has the endpoints, and a `rank` that says what
-sort of address it is, such as a cluster IP. The *layout* is the node's network configuration for which the
-rules are written. It includes the pod CIDR of each IP family, and the name of the nftables table.
+`detach`. `KernelServices.is_current` is true while the kernel has those rules, unchanged by other programs.
+
+A `Ruleset` is the agent's model of the rules. A *frontend* is an IP address, protocol and port that clients
+connect to. Its *owner* is the namespace and name of its Service. Its *target* has the endpoints, and a `rank`
+that says what sort of address it is, such as a cluster IP. The *layout* is the node's network configuration
+for which the rules are written. It includes the pod CIDR of each IP family, and the nftables table's name.
 """
 
 import asyncio

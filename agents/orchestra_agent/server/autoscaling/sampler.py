@@ -139,7 +139,8 @@ def running_containers(pods: PodRegistry, clock: Clock, uids: Sequence[str]) -> 
         # A packed pod has finished, and is kept in a compact form that `get` would unpack.
         if pods.is_packed(uid):
             continue
-        # A pod's worker is the task that runs it. A container's `plan` has its settings from the manifest.
+        # A pod's worker is the task that runs it. A container's `plan` has its settings from the manifest,
+        # and `started_ns` is the wall-clock time at which its current run began.
         worker = pods.get(uid)
         if worker is not None:
             for each in (*worker.state.init_containers, *worker.state.app_containers):

@@ -193,7 +193,10 @@ class VolumeCatalog:
             self._paused_until = {uid: end for uid, end in ends.items() if uid in self._used}
 
     def was_paused(self, uid: str, since: float) -> bool:
-        """Returns whether a volume copy has paused a pod since a time on the event loop's clock."""
+        """Returns whether a volume copy has paused a pod since a time on the event loop's clock.
+
+        A probe of the pod that fails during such a pause is not reported as a failure.
+        """
         if any(uid in pods for pods in self._pauses):
             return True
         return uid in self._paused_until and self._paused_until[uid] >= since

@@ -78,7 +78,8 @@ class ServerConnection(BaseConnection):
         """Expires the incomplete requests that were already open at the last search.
 
         A request is incomplete while the client has not finished sending it. If it never did, the request
-        would count against the limit of calls forever.
+        would count against the limit of calls forever. Expiring fails a gRPC call, and resets the stream of a
+        rejected request. It does not affect an `Http2Request`, whose handler has its own deadlines.
         """
         streams = self.http2.streams
         for stream in tuple(streams.values()):

@@ -5,6 +5,9 @@
 `_RequesterWatcher` keeps an index of the Ingresses and Gateways and of the certificates that they request.
 `CertificateIssuer` reconciles the requested Secrets, and `CertificateStatusReconciler` reports the status of
 each certificate on the objects that request it.
+
+A `Supervisor` runs named tasks until its block ends, and restarts a task that crashes, after a back-off. Its
+`wait_for_failure` ends only for a task that must not be restarted, so here it waits until it is cancelled.
 """
 
 import asyncio

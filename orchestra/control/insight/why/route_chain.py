@@ -12,7 +12,8 @@ An explanation is a tree, stored as a list of "steps" with their depth. A step's
 states of a step are WELL (healthy), BUSY (making progress, or a warning), BAD (needs attention) and IDLE
 (only a note). The base class has the list, `_steps`, and `_find`, which gets an object from an informer.
 
-`yield_if_due` lets other tasks run if this iteration of the event loop has used up its time.
+`yield_if_due` lets other tasks run if this iteration of the event loop has used up its time. With
+`for_response`, the work counts against the share of that time that is for building long API responses.
 """
 
 import difflib

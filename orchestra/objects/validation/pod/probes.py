@@ -1,8 +1,11 @@
 """Validates a container's probes and lifecycle hooks, for `containers.py`.
 
-A *lenient* error, which is reported through `errors.lenient`, rejects only strict writes, such as REST
-requests; other writes get a warning. `with_kubernetes_path` returns a view of `errors` for a field whose
-errors Kubernetes reports at another path than we do. A *port reference* is a port's number or name.
+A *lenient* error, which is reported through `errors.lenient`, rejects only writes through Kubernetes' REST
+API. Writes by Orchestra's controllers or through its own gRPC API succeed, and a gRPC client gets a warning,
+because the earlier release 0.4.0 accepted such objects.
+
+`with_kubernetes_path` returns a view of `errors` for a field whose errors Kubernetes reports at another path
+than we do. A *port reference* is a port's number or name.
 """
 
 from orchestra.objects import names

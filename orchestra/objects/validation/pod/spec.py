@@ -3,9 +3,13 @@
 `validate_pod_spec` calls the sibling modules for containers, volumes, affinity and so on, and checks the
 remaining fields itself. Source: Kubernetes' ValidatePodSpec.
 
-A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+A violation that is added to `errors.lenient` rejects only writes through Kubernetes' REST API. Writes by
+Orchestra's controllers or through its own gRPC API succeed, and a gRPC client gets a warning, because the
+earlier release 0.4.0 accepted such objects.
+
 `with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
-The functions in `names` are syntax checks, which return an error message or None, and so is `ip_problem`.
+`errors.one_of` also accepts "", unless it is called with `optional=False`. The functions in `names` are
+syntax checks, which return an error message or None, and so is `ip_problem`.
 """
 
 from collections.abc import Mapping

@@ -2,7 +2,8 @@
 
 `errors` collects the violations. Its methods `with_kubernetes_*` give the field path or the reason (such as
 INVALID) that Kubernetes reports for an error, where Orchestra's own differs. A check of a name's syntax, such
-as `names.dns_label`, returns an error message or None.
+as `names.dns_label`, returns an error message or None. `errors.one_of` also accepts "", unless it is called
+with `optional=False`. AT_MOST_ONE is the key of the annotation that keeps a pod from running twice.
 """
 
 from orchestra.objects import intstr, names
