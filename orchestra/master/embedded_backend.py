@@ -130,7 +130,10 @@ class EmbeddedBackend:
         return tuple(info.api_address for info in self._member.membership() if info.api_address)
 
     async def live_addresses(self) -> list[str]:
-        """Returns the API addresses of the active members, or of all if it is unknown which are active."""
+        """Returns the API addresses of the active members. A follower cannot tell, and returns all addresses.
+
+        A member is active if it leads, or if the leader has recently heard from it and its disk works.
+        """
         active = self._member.active_member_ids()
         return [
             info.api_address
@@ -280,8 +283,8 @@ async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
         raise
     responder.member = member
     if transport is not None:
-        # The member calls this at each heartbeat. If a call is late, the transport reports "busy" to the
-        # peers.
+        # The member calls this at each heartbeat. If a call is late, a thread of the transport tells the
+        # peers that this member is busy but alive, which prevents needless elections.
         member.report_on_time = transport.report_on_time
         # The stored peer addresses of a majority may be out of date. The members then find each other by the
         # addresses in --initial-cluster.

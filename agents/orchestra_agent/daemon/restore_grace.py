@@ -120,8 +120,9 @@ class RestoreGracePeriod:
         spec = pod.spec
         # The pods of the backup may need the same host ports. Those of regular containers and sidecars count.
         has_host_ports = spec.hostNetwork or any(port.hostPort for port in long_running_ports(spec))
-        # A pod that must not run twice (it is fenced by the at-most-one annotation, or has claims) may stay
-        # only if its data is on this node, because its replacement can then start on no other node.
+        # A pod must not run twice if it has claims, or if the annotation orchestra.dev/at-most-one is in
+        # effect for it (`is_fenced`). Such a pod may stay only if its data is on this node, because its
+        # replacement can then start on no other node.
         # `used_by` names the PersistentVolumes that a pod may have open, and `last_known` has those that are
         # or were stored on this node.
         has_local_data = bool(self._volumes.used_by(uid) & self._volumes.last_known.keys())

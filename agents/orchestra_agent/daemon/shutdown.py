@@ -62,7 +62,8 @@ class AgentShutdown:
             await self.registry.stop_all(self.settings.exit_grace_seconds)
             return True
         await self._flush()
-        # Whether the spawner will keep the death notice's call open, as proof that the machine is still up.
+        # `attended` announces that the spawner will keep the death notice's call open, as proof that the
+        # machine is still up. If that call does not come, the master concludes that the machine is down.
         attended = self.death_notice.stays_open and self._is_any_running()
         await self.session.say_goodbye(restarting_s=RESTART_SECONDS, attended=attended)
         if len(self.registry):
@@ -91,7 +92,8 @@ class AgentShutdown:
             self.session, self.registry, self.volumes, self.settings.name, left_s
         )
         await self._flush()
-        # Pods that no other node can take start here again after the reboot.
+        # If the master has not begun to move the pods, it is asked to wait for this node as for a restarting
+        # agent. Pods that no other node can take start here again after the reboot.
         await self.session.say_goodbye(restarting_s=0 if moved else RESTART_SECONDS)
         self.close()
         left_s = max(seconds - (loop.time() - began), critical_s)

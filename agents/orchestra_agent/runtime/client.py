@@ -2,7 +2,7 @@
 
 The spawner is the process that runs the node's containers. `local.LocalRuntime` is the only user of this
 client, and `spawner.protocol` defines the messages. A "command" is a program that is executed in a running
-container, as by `kubectl exec`.
+container, as by `kubectl exec`. The times `started_ns` and `exited_ns` are nanoseconds since the Unix epoch.
 
 Most operations do what their names say. These are the others:
 

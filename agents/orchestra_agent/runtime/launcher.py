@@ -167,6 +167,7 @@ def clear_leftovers(data_dir: Path) -> int:
             process_tags.kill(pid, node_tag)
         killed.update(leftovers)
         time.sleep(_KILL_PAUSE_S)
+    # This removes the cgroups that the dead spawner has left.
     cgroups.clear(node_tag)
     return len(killed)
 

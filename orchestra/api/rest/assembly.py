@@ -49,6 +49,7 @@ def rest_api(
         routes, Probes(routes, objects, contact_problem, lambda: api.is_stopping), contact_problem, metrics
     )
     if gate is not None:
+        # The resources of authentication.k8s.io and authorization.k8s.io, such as TokenReview.
         add_reviews(routes, gate)
         # The subresource `serviceaccounts/token`, and the paths of the tokens' issuer.
         add_tokens(routes, objects, gate)

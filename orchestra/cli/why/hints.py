@@ -106,7 +106,7 @@ async def scheduling_hint(session: Session, obj: ApiObject) -> list[str]:
 
 
 async def print_scheduling_hints(session: Session, obj: ApiObject, explained: set[str]) -> None:
-    """Prints a hint whenever pods of a workload keep waiting for a new reason, until cancelled.
+    """Prints a hint on stderr whenever pods of a workload keep waiting for a new reason, until cancelled.
 
     It adds the scheduler's messages that it has explained to `explained`.
     """

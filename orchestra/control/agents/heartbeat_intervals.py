@@ -18,7 +18,7 @@ from orchestra.pb import agent_v1_pb2 as agent
 # The most agents that one master serves.
 SESSIONS_MAX: Final = 10_000
 # A cluster with more nodes than this is large. Its agents connect to any master, and the other masters
-# forward the sessions to the leader. This is the default of the setting.
+# forward the sessions to the leader. This is only the default: the leader's `ControllerSettings` decide.
 LARGE_NODES: Final = ControllerSettings().large_nodes
 # A shrinking cluster keeps its pace until it is down to this percentage of that pace's size threshold.
 _HYSTERESIS_PERCENT: Final = 80
@@ -30,7 +30,8 @@ class Pace:
 
     # The interval between an agent's Heartbeat messages.
     heartbeat_ms: int
-    # The interval and the timeout of HTTP/2 pings on the agent's connection.
+    # The interval and the timeout of HTTP/2 pings on the agent's connection, in milliseconds. With
+    # `without_calls`, pings are sent even while no call is open.
     keepalive: Keepalive
     is_large: bool = True
     # Added to the duration of each node's lease, to cover the time that all agents need to reach a new

@@ -52,7 +52,8 @@ class NearestNodeReporter:
     def enqueue(self, pod: core.Pod, shape: PodShape, message: str) -> None:
         """Queues an unschedulable pod if `message` differs from that of its condition PodScheduled.
 
-        Call it before the new message is written to the pod.
+        Call it before the new message is written to the pod. `unscheduled_message` returns the pod's current
+        message, or "" unless that condition is false.
         """
         if message != unscheduled_message(pod) and len(self._waiting) < BACKLOG_MAX:
             self._waiting[pod.metadata.namespace, pod.metadata.name, pod.metadata.uid] = shape

@@ -118,6 +118,7 @@ async def explain_scheduling(
 
 def _selector(subject: SchedulingSubject) -> str:
     """Returns the label selector of a workload whose running pods are worth measuring, or ""."""
+    # This is the pod or the workload itself, as the cluster or a manifest has it.
     source = subject.source
     # The pods of the current template that have a node, and the pods of older templates.
     running = len(subject.placed) + len(subject.outdated)

@@ -310,6 +310,7 @@ class LocalCluster:
 
     async def _watch(self, member: LocalProcess) -> None:
         """Reports each exit of a process, and restarts it with a backoff, until the cluster stops."""
+        # `restart_ms` has the first and the longest delay, or is None for a process that is never restarted.
         low, high = member.restart_ms or (1, 1)
         backoff = Backoff(low, high)
         # The number of consecutive runs that have ended with an error soon after their start.

@@ -108,6 +108,7 @@ class Registries:
 def load_registries(path: Path) -> Registries:
     """Reads a registries.yaml. A missing file counts as empty. Raises: FormatError."""
     try:
+        # `read_settings` parses YAML into dicts, lists and strings, and raises Unreadable if that fails.
         return Registries(read_settings(path.read_bytes()), path)
     except FileNotFoundError:
         return Registries(None, path)

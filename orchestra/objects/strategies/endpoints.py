@@ -93,6 +93,7 @@ class EndpointsStrategy(Strategy[core.Endpoints]):
             # A subset without ports lists its addresses without a port.
             for port in [each.port for each in subset.ports] or [0]:
                 ready += [host_port(address.ip, port) if port else address.ip for address in subset.addresses]
+        # `truncated_list_text` shows the first addresses, and the number of the remaining ones.
         return [obj.metadata.name, truncated_list_text(ready) or "<none>", age(obj.metadata, now_ns)]
 
     def describe(self, out: Description, obj: core.Endpoints, related: Sequence[ApiObject]) -> None:

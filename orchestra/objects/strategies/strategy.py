@@ -5,8 +5,9 @@ kind. One class covers what Kubernetes spreads over a registry strategy, a table
 describer. `orchestra.objects.generic` calls the hooks during writes, and the command line calls those for
 `get` and `describe`.
 
-A *strict* write follows Kubernetes' rules exactly. Writes through the REST API are strict. Other gRPC writes
-keep the more tolerant behavior of Orchestra 0.4.0, so that existing programs continue to work.
+A *strict* write follows Kubernetes' rules exactly. Writes through the REST API are always strict. A write
+through Orchestra's own gRPC API is strict only if it asks for that. Otherwise it keeps the more tolerant
+behavior of Orchestra 0.4.0, so that existing programs continue to work.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -71,6 +71,7 @@ def _validate_param_ref(errors: FieldErrors, reference: admission.ParamRef, path
         for field in ("name", "selector"):
             errors.forbidden(f"{path}.{field}", "name and selector are mutually exclusive")
     check_not_empty(errors, path, reference.name or has_selector, "one of name or selector must be specified")
+    # With `optional=False`, an empty value is an error too.
     errors.one_of(
         f"{path}.parameterNotFoundAction",
         reference.parameterNotFoundAction,

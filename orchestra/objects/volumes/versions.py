@@ -44,6 +44,7 @@ def advance(
 ) -> None:
     """Increments a volume's version in place, so that it is also newer than `beyond`.
 
+    `beyond` is another version of the same volume that the result must win against, such as a node's.
     `new_data` means that the volume's data was replaced or moved, which begins a new generation.
     """
     last = max(version_of(volume), beyond or version_of(volume))

@@ -100,6 +100,7 @@ def with_scale(old: Any, scale: autoscaling.Scale, current_replicas: int | None,
     content = content_of(obj)
     form.scale.set_replicas(content, scale.spec.replicas)
     obj.content = encoded_content(content)
-    # `schemaHash` would claim that the changed content is already pruned and defaulted.
+    # `schemaHash` identifies the schema by which the content was pruned and defaulted. Clearing it makes
+    # these steps run again for the changed content.
     obj.ClearField("schemaHash")
     return obj

@@ -1,7 +1,8 @@
 """A `Disk` that never writes, for taking a backup from the data directory of a stopped master.
 
 A master is a control-plane server. `Disk` is the interface through which its store accesses files, and
-`SystemDisk` is the implementation that uses the real file systems.
+`SystemDisk` is the implementation that uses the real file systems. A disk counts the bytes of all writes to
+its files in `bytes_written`.
 """
 
 import errno

@@ -28,6 +28,7 @@ class PullSource(NamedTuple):
     repository: str
     endpoints: Sequence[RegistryEndpoint]
     # The digest of the pod's pull secret that has the login; "" for the node's own login, or without a login.
+    # The node stores it with the pulled image, to remember which pull secrets give access to that image.
     secret: str = ""
 
     @property

@@ -51,7 +51,8 @@ class Announcer:
 
     Without LoadBalancer Services it has no socket, thread or timer. `address` returns the node's address, and
     `record` records an Event about a Service. `alarm` is called when another node that holds an address seems
-    unreachable. `is_healthy` returns whether the node's nftables rules for Services are up to date and work.
+    unreachable, so that the agent checks its network paths to other nodes at once. `is_healthy` returns
+    whether the node's nftables rules for Services are up to date and work.
     """
 
     def __init__(

@@ -99,8 +99,8 @@ class PolicyLoader:
             # The master stops sending the policies of a pod that it has deleted. That pod may still be
             # running, so it is pinned to the policies that it has now.
             deleted = {uid for uid, order in pods.items() if order.removed and uid in self._pods}
-            # In a snapshot, `keeps_pods` stands for all pods that the agent has. Without it, unlisted pods
-            # are deleted.
+            # A snapshot may have the marker `keeps_pods` instead of listing the pods that the agent
+            # already has. Without that marker, the pods that a snapshot does not list have been deleted.
             if is_snapshot and not any(each.object.keeps_pods for each in updates):
                 deleted |= self._pods.keys() - pods.keys()
             enforcer.pods.pin(uid for uid in deleted if not is_static(self._pods[uid][0]))

@@ -108,7 +108,7 @@ class HeldPackets:
         return self._remove(service, [key for key, (packet, _) in waiting if packet.frontend in frontends])
 
     def expire(self, now: float) -> list[Packet]:
-        """Removes and returns the packets that have waited for too long."""
+        """Removes and returns the packets that have waited for HOLD_SECONDS. The caller drops them."""
         expired = []
         for service, queue in list(self._queues.items()):
             keys = [key for key, (_, deadline) in queue.packets.items() if deadline <= now]

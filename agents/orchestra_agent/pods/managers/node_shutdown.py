@@ -128,7 +128,8 @@ async def wait_for_last_copies(
 
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(seconds):
-            # It polls, because no single event signals changes of the session, the volumes and the pods.
+            # `awaited_copies` returns the volumes whose last copy is still due and can succeed. This polls,
+            # because no single event signals changes of the session, the volumes and the pods.
             while session.connected and awaited_copies(catalog.volumes.values(), node, registry.pods()):  # noqa: ASYNC110
                 await asyncio.sleep(_COPY_POLL_S)
 

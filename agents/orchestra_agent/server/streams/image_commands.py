@@ -23,7 +23,9 @@ async def run_command(
 ) -> None:
     """Runs the command, and sends its response on `call`.
 
-    If `why_no_images` is not empty, a pull is refused with that reason. Raises: ImageFailure.
+    `why_no_images` is why this node cannot run images, such as a lack of Linux namespaces, or "" if it can.
+    A pull is refused with that reason. A prune removes all images that are not in use, and responds with
+    them. Raises: ImageFailure.
     """
     answer: pb.ImageList | pb.PullProgress | pb.RemoveResponse
     try:

@@ -1,6 +1,7 @@
 """Records warnings about NetworkPolicies that are not enforced for a running pod.
 
-A node's agent reports when it cannot enforce policies. This controller finds the pods that a policy selects
+A node's agent reports in the Node condition PoliciesEnforced when it cannot enforce policies, and
+`why_no_policies` returns the reason from there, or "". This controller finds the pods that a policy selects
 and that already run on such a node, and records a Warning event on both the pod and the policy.
 """
 

@@ -104,6 +104,8 @@ class EvictionsReconciler:
                 *(each.pod for each in plan.evict if each.pod.metadata.uid in kept_uids),
             )
             await run_in_batches([partial(self.make_unready, self._writes, pod) for pod in staying])
+        # The node is reconciled again at the earlier of two times: after a fixed delay if pods were kept for
+        # a webhook, and at the monotonic time that the plan asks for, if any. DONE asks for no repetition.
         return earliest_requeue(
             ReconcileResult(_WEBHOOK_POD_RECHECK_NS) if kept_uids else DONE,
             requeue_at(plan.requeue_at_ns, self._clock.monotonic_ns()),

@@ -43,7 +43,10 @@ _NAME_CHARS_MAX: Final = 253
 
 
 def mark_of(event: core.Event, now: float) -> pb.Mark:
-    """Converts an Event to a mark. A future time counts as now, because a node's clock may be wrong."""
+    """Converts an Event to a mark. A future time counts as now, because a node's clock may be wrong.
+
+    `now` and a mark's `time` are in seconds since the Unix epoch.
+    """
     about = event.involvedObject
     times: tuple[meta.Time | meta.MicroTime, ...] = (
         event.series.lastObservedTime,

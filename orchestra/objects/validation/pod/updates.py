@@ -3,7 +3,9 @@
 The method is that of Kubernetes' ValidatePodUpdate: undo each allowed change in a copy of the new spec, and
 report every difference from the old spec that remains.
 
-A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+A *lenient* error is one that Orchestra 0.4.0 did not report. It rejects writes through the REST API. A write
+through Orchestra's own gRPC API only gets a warning, unless it asks for exactly Kubernetes' validation.
+
 `with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
 """
 

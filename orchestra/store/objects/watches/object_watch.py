@@ -237,6 +237,8 @@ class ObjectWatch(Generic[ObjectT_co]):
         """
         if self._revision <= self._store.unguarded.revision:
             return
+        # This server's copy of the store may only be lagging, so get the revision of the newest write that
+        # any server has acknowledged.
         newest = await newest_revision(self._store)
         if self._revision > newest:
             raise Expired(

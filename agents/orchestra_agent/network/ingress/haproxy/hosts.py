@@ -120,7 +120,8 @@ def plan_host(host: routes.Host, front: routes.Front, rejected: Mapping[str, str
             plan.refused.setdefault(rule.source, str(why))
             rules.append(_error_rule(rule, rejected, plan))
     if any(each.is_widened for each in rules):
-        # Keep a widened rule from hiding the valid rules of other namespaces.
+        # `serving_order` returns the rules' indexes in a new order, in which a widened rule comes after the
+        # valid rules of other namespaces that it would hide entirely.
         outlines = [
             _outline(original, compiled) for original, compiled in zip(host.rules, rules, strict=True)
         ]
@@ -246,6 +247,7 @@ def _compile(rule: routes.Rule, front: routes.Front, rejected: Mapping[str, str]
         backend, text = backends.fixed_response_backend(rule)
         weights[backend] = 1
     elif not rule.backends:
+        # The rule has no valid Service, so this backend responds with 500, or with UNAVAILABLE for gRPC.
         weights[backends.invalid_backend(rule)] = 1
     else:
         for reference in rule.backends:

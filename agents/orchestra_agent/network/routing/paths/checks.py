@@ -329,6 +329,7 @@ class PathChecks:
 
         Returns True if the path works for small packets, but not even for those of the minimum MTU.
         """
+        # `find_mtu` returns the size of the largest packet that passes, or 0 if not even the minimum does.
         if mtu := await self.prober.find_mtu(state.path):
             self._set_override(state.path, mtu=mtu if mtu < state.path.mtu else 0)
             return False

@@ -4,7 +4,8 @@ The spawner, which is the node's container runtime, calls these functions from `
 directory for the container's writable layer. `node` has what the spawner has prepared once for all
 containers: `image_options` are the mount options for an overlay of an image, or "" if overlayfs cannot be
 used, and `mount_points_layer` supplies the mount points that an image may lack. In the calls of `mount`,
-"orchestra" is only the source that /proc/mounts shows.
+"orchestra" is only the source that /proc/mounts shows, as is "overlay" in a call of `mount_overlay`.
+`make_upper` creates an empty writable layer in a directory, with the work directory that overlayfs needs.
 """
 
 from __future__ import annotations

@@ -48,9 +48,10 @@ class AutoscalerHistory:
     highs: Series = ()
     lows: Series = ()
     # Like `lows`, without the drops that may be only temporary: those seen in brief measurements, or while
-    # some pods were too new to be counted.
+    # some pods were too new to be counted. The stabilization window for scaling up uses this series.
     lasting_lows: Series = ()
     # Like `highs`, for the replicas that the load needs if pods with brief measurements count as idle.
+    # `behavior.py` limits a scale-up by these numbers, so that repeated spikes do not each add more replicas.
     sustained: Series = ()
     # The replicas that the autoscaler has added, and as negative numbers those that it has removed.
     changes: Series = ()
