@@ -213,7 +213,8 @@ class ControlPlane:
         self.hub.rounds.table.cluster = cluster
         if cluster:
             guards = self.objects.guarded_store.guards
-            # The time at which the store was last restored from a backup, or None.
+            # The Unix time of the store's last restore from a backup, or None. The hub tells the agents of a
+            # recent restore.
             self.hub.restored_ns = await self._retry(
                 partial(last_restore_ns, self.objects, self.informers, guards, cluster),
                 "whether the store was restored",
@@ -279,10 +280,12 @@ class LeaderRunner:
     - `leader_tasks` starts further tasks that only the leader runs.
     - `maintenance` starts node maintenance, such as reboots and the rebalancing of pods.
     - `cluster` returns the id of the store's cluster, which changes with a restore from a backup.
-    - `consume_planned_stop` returns whether this is the first term after a graceful stop of all masters.
+    - `consume_planned_stop` returns whether this is the first term after a graceful stop of all masters. The
+      controller that copies volumes then assumes that an absent node was shut down too, and has not crashed.
     - `members` is the masters' Raft group, or None on etcd.
-    - `set_cold` tells the election whether this master's caches are still being filled.
-    - `standby` runs while this master does not lead.
+    - `set_cold` tells the election whether this master's caches are still being filled, so that it can
+      prefer another master.
+    - `standby` runs while this master does not lead, and copies the leader's history of resource usage.
     """
 
     def __init__(

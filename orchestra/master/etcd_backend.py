@@ -47,7 +47,7 @@ class EtcdBackend:
     gate: the master's access control, which also holds the master's name and cryptographic keys.
     """
 
-    # Would list and change the members of the masters' Raft group.
+    # With the embedded store, this lists and changes the members of the masters' Raft group. Here it is None.
     members: Members | None = None
     # etcd writes the store's data, not the master.
     disk_bytes_written = 0
@@ -61,7 +61,8 @@ class EtcdBackend:
         presence: MasterPresence,
     ) -> None:
         self.gate = gate
-        # Tracks the contact with a Raft group. These masters form none, so it never reports a problem.
+        # With the embedded store, this tells whether the master is cut off from its Raft leader. Masters on
+        # etcd form no Raft group, so it never reports a problem.
         self.contact = GroupContact()
         self._store = store
         self._election = election

@@ -44,8 +44,8 @@ class NetworkServers:
     """Runs the DNS server and the LoadBalancer announcer while the node has a pod network.
 
     `record_event` records an Event about a Service. The announcer calls `on_peer_silent` when another node
-    seems to have become unreachable. The "load balancer pool" is the address ranges from which the control
-    plane assigns addresses to LoadBalancer Services.
+    seems to have become unreachable, so that the paths to other nodes are probed at once. The "load balancer
+    pool" is the address ranges from which the control plane assigns addresses to LoadBalancer Services.
     """
 
     def __init__(

@@ -160,7 +160,7 @@ async def _completions_for(session: Session, words: Sequence[str]) -> list[str]:
     arguments = [word for word in before if not word.startswith("-")]
     if not arguments:
         if current.startswith("-"):
-            # GLOBALS are the flags that every command accepts.
+            # GLOBAL_FLAGS are the flags that every command accepts.
             return _complete_flag_names(GLOBAL_FLAGS, current)
         # Each verb maps to its module, its heading in the help, and its summary.
         return [f"{verb}\t{summary}" for verb, (_, _, summary) in VERBS.items() if verb.startswith(current)]

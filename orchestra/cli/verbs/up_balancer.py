@@ -22,6 +22,7 @@ from orchestra.cli.relay import MasterRelay, marked_as_relay, relay_bytes
 class _MasterBalancer(MasterRelay):
     """Passes every connection to a master that is ready."""
 
+    # The base class accepts connections, up to this many at once, and calls `_serve` for each.
     connections_max = 4096
 
     async def _serve(self, client_socket: socket.socket) -> None:
@@ -41,7 +42,8 @@ async def _run(address: str, masters: list[str], stop: asyncio.Event) -> int:
         print(f"error: cannot listen on {address}: {error.strerror}", file=sys.stderr)
         return 1
     # A master admits local processes of its own system user without credentials. Any user can connect through
-    # this process, so it marks itself, by a resource limit that the master reads, as an exception.
+    # this process, so the master must not admit it that way. `marked_as_relay` tells the master so, by
+    # setting one of this process's resource limits to a special value that the master reads.
     with listener, marked_as_relay():
         await first_of(stop.wait(), _MasterBalancer(masters).serve(listener))
     return 0

@@ -6,7 +6,7 @@ process as its child, and restarts it when it exits or hangs.
 
 In this module, `program` is the absolute path of the `orchestra` executable that the service runs. A `layout`
 has the service's `role`, its `name` (such as orchestra-agent), and the path of the YAML file with its flags
-(`config`).
+(`config`). The service's command line is `PROGRAM ROLE --config CONFIG`.
 """
 
 import re

@@ -5,7 +5,8 @@ takes time. The new master fetches the cluster's private keys (the "keyring"), a
 learner. `own_member.py` has it promoted later.
 
 `settings.join` has the API addresses of running masters. `settings.peer_advertise` is the address at which
-the other Raft members will reach this one.
+the other Raft members will reach this one. `MasterKeys` holds this master's copy of the keyring, its own key
+pair, and the TLS certificate (`server_tls`) with which it also authenticates to other masters.
 """
 
 import asyncio
@@ -100,7 +101,7 @@ async def _fetch_keys(settings: MasterSettings, keys: MasterKeys) -> None:
                 )
             )
         except NotSupported:
-            # The cluster runs without TLS and authentication, so it has no keys.
+            # The cluster runs without TLS and authentication ("open"), so this master discards its keys.
             keys.reset_to_open()
         except AlreadyExists:
             raise _name_taken(settings) from None

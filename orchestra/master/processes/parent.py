@@ -350,6 +350,7 @@ class Parent:
             # The names and addresses in the master's certificate.
             hosts=keys.hosts,
             port=parts.port,
+            # The Unix time at which this process started.
             started_seconds=parts.started_seconds,
             parent_runs_control_plane=not self._control_plane_moved.is_set(),
             state=self._state(),

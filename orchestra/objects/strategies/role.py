@@ -60,6 +60,7 @@ class RoleStrategy(Strategy[RoleT]):
     # The name need only be valid as one segment of a URL path, so it may be "system:viewer", for example.
     name_syntax = "path_segment"
     columns = ("NAME", "CREATED AT")
+    # The output of `describe` has no section of Events.
     describes_events = "never"
     docs = DOCS
 

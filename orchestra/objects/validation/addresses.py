@@ -1,6 +1,7 @@
 """Checks the syntax of IP addresses and CIDR blocks, for the validation of objects and for controllers.
 
-Each function `*_problem` returns Kubernetes' error message, or None if the text is valid.
+Each function `*_problem` returns Kubernetes' error message, or None if the text is valid. Each function
+`*_warnings` yields warnings for the client, as a `Violation` with the field's `path` and a message.
 """
 
 from collections.abc import Iterator

@@ -98,6 +98,7 @@ def as_api_errors() -> _ErrorConverter:
     return _ErrorConverter()
 
 
+# `record` makes a dataclass with slots, which is cheaper to create than a frozen one.
 @record
 class CommitResult:
     """The result of a guarded transaction."""

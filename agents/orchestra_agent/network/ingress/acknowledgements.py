@@ -20,7 +20,7 @@ class ProxyProgress:
         # The caller increments this for each change. `_applied_changes` is never greater.
         self.requested_changes = 0
         self._applied_changes = 0
-        # Set after a timeout. Acknowledgements then do not wait until the proxy has applied a change again.
+        # Set after a timeout. Acknowledgements then skip the wait, until the proxy next applies a change.
         self._is_slow = False
         # Set and replaced whenever `_applied_changes` is updated.
         self._advanced = asyncio.Event()

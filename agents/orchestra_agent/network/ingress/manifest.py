@@ -61,7 +61,8 @@ def manifest(name: str, command: Sequence[str], folder: str, environment: ProxyE
     meta.name = proxy_name(name, environment.node)
     meta.generation = 1
     meta.labels["app.kubernetes.io/name"] = name
-    # Kubernetes' annotations of a static pod are kubernetes.io/config.source (SOURCE) and config.hash (HASH).
+    # Kubernetes' annotations of a static pod are kubernetes.io/config.source (SOURCE), here with the value
+    # "file" (FROM_FILE), and kubernetes.io/config.hash (HASH).
     meta.annotations[SOURCE] = FROM_FILE
     meta.annotations[VERSION_ANNOTATION] = "{}.{}".format(*environment.program.version)
     spec.nodeName = environment.node
@@ -96,7 +97,10 @@ def manifest(name: str, command: Sequence[str], folder: str, environment: ProxyE
 
 
 def with_unique_uid(pod: core.Pod, suffix: str) -> core.Pod:
-    """Returns a copy with a unique uid, so that a late event of an earlier pod cannot affect the new one."""
+    """Returns a copy whose uid ends with a random `suffix`.
+
+    An earlier pod with the same manifest then has another uid, so its late events cannot affect the new one.
+    """
     copy = core.Pod(metadata=pod.metadata, spec=pod.spec)
     copy.metadata.uid = copy.metadata.annotations[HASH] = pod.metadata.uid + suffix
     return copy

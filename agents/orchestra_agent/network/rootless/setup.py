@@ -84,11 +84,13 @@ def enter_namespaces(settings: AgentSettings) -> None:
         return
     netns.pod_network.unavailable_reason = rootless.why_no_network()
     if netns.pod_network.unavailable_reason or settings.network == HOST:
-        # There will be no pod network, so only enter a user namespace that owns the data directory's files.
+        # There will be no pod network (with HOST, pods share the machine's network). So only enter a user
+        # namespace that owns the data directory's files.
         user_namespace.enter_for(settings.data_dir)
         return
     _holder.uid = os.geteuid()
     _holder.network_id = _network_id(settings)
+    # This file remembers the network's id for the next run of this agent.
     id_file = settings.data_dir / NETWORK_FILE
     try:
         # If a spawner from an earlier run of this agent is still alive, join its user namespace.
@@ -186,7 +188,10 @@ def _is_in_user_namespace() -> bool:
 
 
 def _adopt_namespaces(message: str, user_fd: int, network_fd: int) -> None:
-    """Makes the agent use the namespaces that the holder has sent, and closes these two file descriptors."""
+    """Makes the agent use the namespaces that the holder has sent, and closes these two file descriptors.
+
+    The holder's `message` is READY_MESSAGE, or else the text of its error.
+    """
     with open(user_fd, "rb", buffering=0), open(network_fd, "rb", buffering=0):
         if not _is_in_user_namespace():
             user_namespace.enter(user_fd)

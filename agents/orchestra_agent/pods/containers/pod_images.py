@@ -239,7 +239,8 @@ def _may_run_without_image(container: core.Container, error: ImageFailure) -> bo
     """Whether a node without namespaces runs a container on its own files after failing to get the image.
 
     If no master has answered, the image might be a pushed folder. A container without a command or args then
-    waits for the masters, and any other container starts without the image.
+    waits for the masters, and any other container starts without the image. So does a container whose error
+    is not a failed pull (PULL_ERROR), but ErrImageNeverPull or InvalidImageName.
     """
     if isinstance(error, NotAPushedFolder):
         return not error.masters_error or bool(container.command or container.args)

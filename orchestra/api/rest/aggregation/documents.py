@@ -42,6 +42,7 @@ FIRST_FETCH_SECONDS: Final = 1.0
 # The interval between two fetches, after a success and after a failure.
 _REFRESH_SECONDS: Final = 30.0
 _RETRY_SECONDS: Final = 2.0
+# The timeout of one request for a document.
 _FETCH_SECONDS: Final = 5.0
 _OPENAPI_BYTES_MAX: Final = 8 << 20
 
@@ -86,8 +87,9 @@ class ApiServiceDocuments:
 
     async def _refresh_loop(self) -> None:
         while await self._is_service_unchanged():
-            # The server may be scaled to zero while idle ("asleep"). A routine call does not scale it up, so
-            # it is woken only for its first documents, which stay valid while it sleeps.
+            # The server may be scaled to zero while idle ("asleep"). With `routine_calls(True)`, a call fails
+            # with the cause ASLEEP instead of scaling it up. So the server is woken only while its documents
+            # are missing. They stay valid while it sleeps.
             with routine_calls(self.discovered is not None):
                 await self._fetch()
             await asyncio.sleep(_RETRY_SECONDS if self.discovered is None else _REFRESH_SECONDS)

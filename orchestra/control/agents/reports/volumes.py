@@ -45,12 +45,15 @@ def apply_report(node: str, report: agent.VolumeReport, volume: storage.Persiste
     Returns False and changes nothing if the report is outdated, or if this node has no right to make it.
     """
     annotations = volume.metadata.annotations
+    # A volume is marked for erasure after a user has deleted it or its claim. Each node that holds it then
+    # erases its data, and the annotation ERASED_ON lists the nodes that have done so.
     if report.erased and volumes.is_marked_for_erasure(volume) and node in volumes.holders(volume):
         annotations[volumes.ERASED_ON] = ",".join(
             sorted({node, *volumes.listed_nodes(volume, volumes.ERASED_ON)})
         )
         return True
     if node == volumes.node_of(volume) and report.provided == volume.spec.capacity["storage"].string:
+        # Pods wait for this annotation, which has the size with which the node has set up the volume.
         annotations[volumes.PROVIDED] = report.provided
         # `has_quota` is whether the node's file system enforces the volume's size.
         annotations[volumes.QUOTA] = "enforced" if report.has_quota else "none"

@@ -92,7 +92,8 @@ class IdleSurveys:
             if not services:
                 continue
             outboxes = self._service_use.agent_outboxes()
-            # If a node is not even connected, the survey would be useless, and is skipped.
+            # `silent` are the nodes that give no answer. With any of them, the controller does not scale
+            # down, and asks again later. So the survey is skipped if a node is not even connected.
             silent = sorted(self._serving_nodes - outboxes.keys())
             if not silent:
                 silent = await self._run_survey(outboxes, list(services))

@@ -2,9 +2,9 @@
 
 The dashboard's history has "marks" (records of events and changes) and "series" of usage samples. It
 identifies objects by name, and a name can pass to another tenant. So `queries.py` compares each mark and each
-series with the creation of the namespace or the object that has the name now. This needs no purge, which a
-master could miss, and it covers the marks that reach the leader (the master that runs the controllers) after
-the deletion.
+series with the creation of the namespace or the object that has the name now. Purging the history at each
+deletion would not do: every master keeps a copy, and could miss the deletion. A mark may also reach the
+leader (the master that runs the controllers) only after the deletion.
 
 A mark's `subject` is the object that it is about. Its `revision` is the resourceVersion of the object from
 which it was made.
@@ -72,7 +72,7 @@ class Lifetimes:
         return series.between(since, until)
 
     async def drop_deleted_values(self, mark: pb.Mark) -> None:
-        """Strips the values from a mark's `path: old → new` lines, if its object has been deleted since."""
+        """Cuts a mark's `fields` from `path: old → new` to `path`, if its object has been deleted since."""
         subject = mark.subject
         if not mark.fields:
             return

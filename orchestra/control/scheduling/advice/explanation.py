@@ -9,6 +9,7 @@ undone. A "shape" has the fields of a pod that affect scheduling. A pod is "stuc
 simulation, and the "nearest" node is the one that comes closest to fitting it (the least `distance`).
 
 A `RejectionReason` has a `kind`, such as "resource" or "taint", and a `key`: the resource or taint concerned.
+`Advice` is a combination of changes, such as a lower request or an added toleration, that help a stuck pod.
 """
 
 from collections.abc import Sequence

@@ -169,7 +169,8 @@ class AnsibleInventory:
             roles = frozenset(_ROLE_OF_GROUP[each] for each in groups if each in _ROLE_OF_GROUP)
             found.append((InventoryHost(name, roles=roles), variables, member))
         # An Ansible inventory often lists unrelated machines too, on which nothing must be installed. So if
-        # any host is in a group with a role, the hosts without a role are left out.
+        # any host is in a group with a role, the hosts without a role are left out. `left_out` lists them by
+        # their groups, for a warning to the user.
         has_roles = any(host.roles for host, _, _ in found)
         hosts: dict[tuple[object, ...], InventoryHost] = {}
         left_out = defaultdict(list)

@@ -14,7 +14,7 @@ from orchestra.pb import core
 
 NOT_READY_TAINT: Final = "node.kubernetes.io/not-ready"
 UNREACHABLE_TAINT: Final = "node.kubernetes.io/unreachable"
-# Marks a pod whose author explicitly wrote a toleration that equals the default one for unreachable nodes.
+# This annotation marks a pod whose author wrote a toleration that equals the default for unreachable nodes.
 EXPLICIT_TOLERATION: Final = "orchestra.dev/own-toleration"
 
 _DEFAULTS: Final = tuple(

@@ -114,7 +114,7 @@ class EncryptedStore:
         result = await self._store.range(request)
         for first in range(0, len(result.kvs), _STEP_KEYS):
             if first:
-                # This lets other tasks run if long API responses have used up their share of the event loop.
+                # Lets other tasks run if the work on large API responses has kept the event loop busy.
                 await yield_if_due(for_response=True)
             if _has_encrypted(result.kvs[first : first + _STEP_KEYS]):
                 return await self._decrypt_all(result)
