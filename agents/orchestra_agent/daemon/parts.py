@@ -88,6 +88,7 @@ class AgentParts:
             on_unauthorized=identity.on_unauthorized,
             dial=identity.dial,
             wait_until_silent=lambda stub: channel_of(stub).wait_until_unresponsive(),
+            # Whether the connection also carries logs or exec, which a switch to another master would end.
             has_streams=lambda: self.streams.is_busy,
         )
         # Its `waker` asks the master to start a workload that is scaled to zero when traffic arrives for it.
@@ -171,11 +172,13 @@ class AgentParts:
             resources_for=self.allocatable.resources_for,
             pod_resized=self.allocatable.retry_resizes,
             wait_for_lease=lease.wait_until_held,
+            # An asyncio.Event that is set while this machine has the node's IP address.
             address_assigned=self.address.assigned,
             tokens=self.tokens,
             images=self.images,
             mount_namespace=runtime.mount_namespace,
             network=self.network.pods,
+            # Returns the loopback address and port at which pods reach each port of a Service.
             loopback_addresses=self.fallback.places,
             write_service_names=self.fallback.write_names,
         )

@@ -112,7 +112,8 @@ class SimulatedAgent:
         self._listed: set[str] | None = None
         # When the current session began, by the event loop's clock.
         self._session_started_at = 0.0
-        # Lets a new session skip the Services and EndpointSlices that were sent before, as for a real agent.
+        # Identifies the versions of the Services and EndpointSlices that were received, so that a new session
+        # can skip them. Its `begin` and `end` are called around applying each batch.
         self._bookmark = Bookmark()
 
     async def run(self) -> None:

@@ -1,4 +1,8 @@
-"""Implements `orchestra events`, which lists or watches Events, oldest first, like `kubectl events`."""
+"""Implements `orchestra events`, which lists or watches Events, oldest first, like `kubectl events`.
+
+A `Session` is one run of a command, with its parsed flags (`options`), its API client and its output. Its
+`namespace` is "" with --all-namespaces, and otherwise `settings.namespace`, the one that the user has chosen.
+"""
 
 from collections.abc import Sequence
 

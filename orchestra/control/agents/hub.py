@@ -247,6 +247,8 @@ class AgentHub:
         now_ns = self._objects.clock.monotonic_ns()
         if state is None or state.connected:
             return state is not None or self.is_awaiting_new_leader(node)
+        # `restarting_until_ns` is the deadline for a restarting agent to return. It disconnected at
+        # `since_ns`.
         return now_ns < min(state.restarting_until_ns or 0, state.since_ns + _BACK_SOON_NS)
 
     def vouch(self, request: agent.VouchRequest) -> None:
@@ -321,6 +323,7 @@ class AgentHub:
         self._crash_detector.agent_registered(
             register.name, register.instance, self._objects.clock.monotonic_ns()
         )
+        # The slot is this agent's turn to register. Releasing it lets a waiting agent proceed.
         slot = await self._registration_queue.acquire()
         try:
             await yield_if_due()
@@ -412,6 +415,7 @@ class AgentHub:
         session.outbox.begin({**snapshot, **keep_pods_notice, **routes}, may_resume=not restore_notice)
         self._drain_notifier.notify([(node, uid) for uid in self._drain_notifier.drains.drained_on(node)])
         self._loads.session_opened(node)
+        # An agent that presents a receipt also sends the total number of its pods, in `pod_count`.
         log.info("agent connected", node=node, pods=register.pod_count or len(register.pods))
         return self._welcomes.first_welcome(session, takes_receipt=keeps_pods)
 
@@ -426,6 +430,7 @@ class AgentHub:
 
     async def _flush(self, session: AgentSession) -> None:
         """Waits until the last reports of an agent that closed its session are written."""
+        # The writer holds the reports back until `begin` is called, which may not have happened yet.
         session.pod_reports.begin()
         try:
             async with asyncio.timeout(FLUSH_SECONDS):
@@ -472,6 +477,7 @@ class AgentHub:
         name = old.metadata.name
         session = self._sessions.get(name)
         if session is not None:
+            # Records that the session ends on purpose, so that the agent's absence is not taken for a crash.
             self.liveness.mark_leaving(name)
             session.outbox.close(Unavailable("the Node object was deleted: dial again to register"))
         self.liveness.forget(name)

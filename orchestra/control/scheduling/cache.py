@@ -42,7 +42,10 @@ class SchedulerCache:
         self.view = ClusterView()
         # The algorithm that chooses a node for a pod. The seed varies how it breaks ties.
         self.cycle = SchedulingCycle(self.view, seed=clock.monotonic_ns() & 0xFFFFFFFF)
+        # The pending pods. Its `retry_unschedulable` retries, after their back-off, the pods that fit no
+        # node, except for those that `unschedulable` tracks.
         self.queue = SchedulingQueue()
+        # Groups pods that fit no node by shape, and checks after a change whether a group fits a node now.
         self.unschedulable = UnschedulablePods(self.cycle, clock.monotonic_ns)
         # The uid of each pod, by its key.
         self.uids: dict[str, str] = {}

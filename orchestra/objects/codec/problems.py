@@ -57,7 +57,10 @@ class FieldProblem:
         return render_path(self.path)
 
     def violation(self, prefix: str = "") -> Violation:
-        """Returns the problem as a Violation. `prefix` is the path of the value that was decoded."""
+        """Returns the problem as a Violation, a field's validation error like Kubernetes' StatusCause.
+
+        `prefix` is the path of the value that was decoded.
+        """
         field = self.field
         separator = "." if prefix and field and not field.startswith("[") else ""
         return Violation(prefix + separator + field, self.message, self.reason)

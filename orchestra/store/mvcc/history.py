@@ -1,7 +1,7 @@
 """The key-value store's history: every change ("event") since the last compaction, in order.
 
-Watches read it. An event also contains the key's previous state, so an old revision can be read by undoing
-the events after it. Keys that do not change take no space here.
+Watches read it. As in etcd, an event has the key's new state (`kv`) and its previous state (`prev_kv`), so an
+old revision can be read by undoing the events after it. Keys that do not change take no space here.
 
     revision 5: put a=1      events [5 put a=1 (previous: none)]
     revision 6: delete a     events [5 put a=1, 6 delete a (previous: a=1)]

@@ -63,6 +63,7 @@ class ObjectStore(PodWriter):
     rng: the source of randomness, also for informers and controllers that use this store.
     guards: comparisons added to every write, so that a master's controllers cannot write after another master
         has taken over as the leader. If one fails, the write raises Unavailable.
+    decoder: decodes stored entries into objects, and caches them by key and revision.
     plugins: additional admission plugins, which run after the built-in ones.
     kinds: the registry of served kinds.
     remote: the client for webhooks and aggregated servers.

@@ -54,7 +54,9 @@ class DeathNoticeUpdater:
     ) -> None:
         """`runtime` is the agent's interface to the spawner.
 
-        `tls` returns the server name and the files that the spawner needs for TLS, if TLS is used.
+        `request` names the node and this run of the agent, and says within how many seconds the next agent
+        will connect. `tls` returns the server name and the paths of the CA certificates, the node's
+        certificate and its key. Without TLS, that list is empty.
         """
         self._tls = tls
         self._session = session

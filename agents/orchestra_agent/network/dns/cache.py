@@ -1,7 +1,8 @@
 """The cluster DNS server's cache of replies from upstream resolvers. `forwarder.py` uses it.
 
 An expired reply stays in the cache as a *stale* answer, which clients get while no resolver answers. Failed
-lookups are cached briefly too. The caller passes in the current time as `now`, in seconds.
+lookups are cached briefly too. The caller passes in the current time as `now`, in seconds of uptime.
+
 A `DnsAnswer` is the content of a reply: its response `code`, and its sections answer (`records`), authority
 and additional.
 

@@ -11,7 +11,7 @@ from orchestra_agent.network.ingress.haproxy.desired import Address, RequestCoun
 
 
 class LastUseTracker:
-    """Tracks when each Service was last used. That time may be too late, but never too early.
+    """Tracks when each Service was last used. In doubt it records a later time, so a busy one keeps its pods.
 
     A reload of HAProxy counts as use, because the last counts of the old worker process are lost.
     """
@@ -32,7 +32,7 @@ class LastUseTracker:
         """Records one reading.
 
         `services` maps each port of a Service to that Service's NAMESPACE/NAME. `endpoints` has the
-        addresses of each Service's pods, by the same name.
+        addresses of each Service's pods, by the same name. `now` is the event loop's time, in seconds.
         """
         totals = dict.fromkeys(services.values(), 0)
         # The Services that have an open request. `old_worker_endpoints` has the addresses to which HAProxy's

@@ -38,7 +38,7 @@ def with_apparmor_profile(
     """Returns the runtime's spec of a container with its AppArmor profile added.
 
     Raises: SecurityFailure for an invalid profile, or an ephemeral container that needs an unsupported
-    feature.
+    feature. The container then does not start, and reports CreateContainerConfigError.
     """
     if any(each.ephemeralContainerCommon.name == container.name for each in pod.spec.ephemeralContainers):
         if unsupported.apparmor and container.securityContext.appArmorProfile.type not in ("", "Unconfined"):
@@ -47,6 +47,7 @@ def with_apparmor_profile(
             raise SecurityFailure(
                 "this node's agent has no namespaces: it cannot provide readOnlyRootFilesystem"
             )
+    # Without `spec.security`, the container simply keeps the agent's own user and privileges.
     if unsupported.apparmor or spec.security is None:
         return spec
     # The base of the root file system is either an image or the node's own files.

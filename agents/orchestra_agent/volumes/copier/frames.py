@@ -75,6 +75,7 @@ class _Recording(FrameStream):
     def send(self, **fields: Any) -> None:
         super().send(**fields)
         if "end" in fields:
+            # Answer with the sender's own checksum, as a receiver with a correct copy would.
             self._answers.append(Frame(**fields))
 
     def receive(self) -> Frame:

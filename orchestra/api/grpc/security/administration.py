@@ -50,6 +50,8 @@ class AccessService:
     """Implements the Access service.
 
     gate: the master's access control, which has the keys and the cache of credentials.
+    secrets: the key-value store that encrypts objects at rest. Its `pages_to_encrypt` yields those that are
+        not encrypted with the newest key yet.
     addresses: returns the masters' API addresses.
     members: the masters' Raft group, or None if the store is an external etcd cluster.
     """
@@ -152,7 +154,7 @@ class AccessService:
             if name in trust.masters:
                 del trust.masters[name]
             trusts.add_authority(trust, keyring, self._credential_cache.now_seconds())
-            # This retires all authorities except the new one.
+            # Retires all authorities except the new one: certificates that they signed are then refused.
             trusts.retire_authorities(trust)
             trusts.add_secret_key(keyring)
 
@@ -257,6 +259,7 @@ class AccessService:
         return await self.Status(request, context)
 
     async def ExportKeyring(self, request: pb.ExportKeyringRequest, context: Context) -> Keyring:
+        """Returns the private keys with the list of authorities, for the key file that decrypts backups."""
         await self._credential_cache.catch_up()
         if self._keys.trust.stage >= MOVING:
             await self._keys.wait_ready()

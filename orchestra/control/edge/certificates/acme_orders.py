@@ -9,13 +9,14 @@ Every step is first recorded in a `RecordStore`, so a new leader can resume the 
 authority's rate limits. The functions `plan.record_*` and `plan.end_waits` only compute changes, which
 `records.write` stores; None deletes a record. A record was written at `since`, and expires at `keep`. A
 "wait" is the record of a back-off after a failure. It ends at `until`, and for a host its `names` are the
-addresses that the host had when it failed. The wait under AUTHORITY_WAIT_KEY applies to all orders.
+addresses that the host had when it failed. The wait under AUTHORITY_WAIT_KEY applies to all orders. These
+times, like `records.now()`, are Unix times in seconds.
 
 The ACME protocol runs in a child process. `connect` starts one, and `call` runs a named operation in it.
 `account` is the private key of the cluster's ACME account.
 
-Two background tasks also run here. One asks the authority when to renew (ARI, RFC 9773). The other ends the
-back-off of a failed host when its DNS records change.
+Two background tasks also run here. One asks the authority for each certificate's "renewal window", the period
+in which to renew it (ARI, RFC 9773). The other ends a failed host's back-off when its DNS records change.
 """
 
 import asyncio
@@ -173,6 +174,7 @@ class AcmeOrders:
             "sign_in",
             key=account.decode(),
             email=settings.email,
+            # The credentials for ACME's External Account Binding, which some authorities require.
             binding_id=settings.eab_id,
             binding_key=settings.eab_key,
         )

@@ -139,6 +139,7 @@ class SimulatedCluster:
         if self.snapshot.storage is None or not claim_names(pod):
             return shape, ""
         obstacle, nodes = self.snapshot.storage.needs(self.view, pod)
+        # The scheduler's filters allow only the nodes that satisfy each constraint in `volume_nodes`.
         return replace(shape, volume_nodes=tuple(nodes)), obstacle
 
     def admission_refusal(self, pod: core.Pod) -> str:

@@ -266,6 +266,7 @@ class WriteChain:
             await plugin.mutate(request)
         if review is not None:
             await review.mutate(partial(_mutate_again, plugins.mutating, request))
+        # Unless `is_mutated` is set, `prepare` assumes that a status update has changed only the status.
         request.is_mutated = review is not None or bool(plugins.mutating)
         now = self._clock.wall_ns()
         if request.is_mutated and not is_large:
@@ -275,6 +276,7 @@ class WriteChain:
         if is_large:
             is_changed = await run_pure_for_kind(request.kind, is_large, prepare)
         else:
+            # For a custom object, this uses a thread if a large schema has yet to be compiled.
             is_changed = prepare() if request.kind.is_built_in else await request.run_pure_step(prepare)
         if not is_changed:
             # As in Kubernetes, an API request gets its warnings and is reviewed even if it changes nothing.
@@ -294,6 +296,7 @@ class WriteChain:
             else:
                 run_inline(_validate, request)
         except TooSlowForInline:
+            # The jobs of one named queue run one at a time.
             await compute_in_thread(partial(_validate, request), queue_name="schemas")
         for plugin in plugins.admitting:
             if is_large:
@@ -467,7 +470,10 @@ class Retrier:
 
 
 def _keep_hidden_annotations(request: WriteRequest) -> None:
-    """Restores the annotations that an update lacks because the API has hidden them from this client."""
+    """Restores the annotations that an update lacks because the API has hidden them from this client.
+
+    The REST API hides Orchestra's own annotations from Terraform, which would otherwise remove them.
+    """
     from orchestra.objects.ownership.hidden_annotations import hidden_from
 
     stored = request.existing.metadata.annotations

@@ -3,7 +3,7 @@
 It is a gRPC stream of the method Talk that reconnects by itself, and a bounded queue of messages.
 `grpc_transport.py` has one PeerLink for each peer, and `server.py` is the receiving side. An "incarnation" is
 a random id for one run of a member's process. A `TlsFor` returns the TLS settings for an address, or None for
-plain text.
+plain text. Each member is a master, one of the cluster's control plane servers.
 """
 
 import asyncio

@@ -226,6 +226,7 @@ class Spawner(state.Serializable):
         reply: protocol.Reply | None
         try:
             handler = getattr(self, f"_do_{request['op']}")
+            # `completed_request` adds default values for the keys that the request lacks.
             reply = handler(defaults.completed_request(request, request["op"]))
         except Exception as error:  # noqa: BLE001 - an error must not end the parent of every container
             reply = _error_reply(error)
@@ -297,6 +298,7 @@ class Spawner(state.Serializable):
         self._add(self._forker.execute(self._sandboxes[container.pod], container, request))
 
     def _add(self, process: SpawnedProcess) -> None:
+        # Restarts the timer after which an idle spawner frees memory.
         self._standby.note_start()
         self._supervisor.add(process)
 
@@ -444,6 +446,7 @@ class Spawner(state.Serializable):
 def _error_reply(error: Exception) -> protocol.ErrorReply:
     number = error.errno if isinstance(error, OSError) else 0
     text = f"no such container or pod: {error}" if isinstance(error, KeyError) else str(error)
+    # "stage" names the step that has failed. "prepare" stands for anything before a process is forked.
     return {"ok": False, "errno": number or 0, "error": text, "stage": "prepare"}
 
 
