@@ -27,6 +27,7 @@ def kind_fields(kind: Kind | str) -> dict[str, Any]:
     with a domain, such as `widgets.example.com`, for the server to resolve. Raises: NotFound.
     """
     if isinstance(kind, CustomKind):
+        # This name includes the version, as in `widgets.v1.example.com`.
         return {"resource": kind.served.resource}
     if isinstance(kind, str) and kind.count(".") > 1 and kind_named(kind) is None:
         return {"resource": kind}

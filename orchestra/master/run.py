@@ -153,8 +153,9 @@ async def serve(
         supervisor = parts.supervisor
         network = parts.network
         server = parts.server
-        # A marker file records a graceful stop, so that after the restart absent nodes do not count as
-        # crashed.
+        # A marker file records a graceful stop. The control plane calls `consume_planned_stop` whenever this
+        # master begins to lead. It returns True, at most once, if the marker existed and no other master has
+        # led since. All masters were then down on purpose, so absent nodes do not count as crashed.
         planned_stop = PlannedStop(settings.data_dir, settings.name, backend.election)
         parts.consume_planned_stop = planned_stop.consume
         parts.registry.start(supervisor)
@@ -224,6 +225,7 @@ async def assemble(
             started_seconds=parts.started_seconds,
             disk_bytes_written=lambda: backend.disk_bytes_written,
             actors=parts.actors,
+            # The actors of the parent process, if this is a child process.
             other_actors=lambda: parts.parent_actors(),  # noqa: PLW0108 - the attribute is replaced later
             add_metrics=backend.add_metrics,
             loop_monitor=loop_monitor,

@@ -25,7 +25,8 @@ class PatternAnswer(NamedTuple):
 class PatternWorker:
     """Holds the function that sends a regular expression to the worker process."""
 
-    # `pattern_worker.compile_and_match` in a master. None in other programs, which compile every
-    # expression themselves. The arguments are the expression, RE2's memory limit in bytes, the text, and the
-    # largest number of matches to find. The result is None if the worker exceeds its CPU time limit.
+    # This is `pattern_worker.compile_and_match` in a master. It is None in other programs, which compile
+    # every expression themselves. The arguments are the expression, RE2's memory limit in bytes, the text,
+    # and the largest number of matches to find. The function returns None if the worker exceeds its CPU time
+    # limit. A match then fails with the error that it takes too long.
     ask: ClassVar[Callable[[bytes, int, bytes, int], PatternAnswer | None] | None] = None

@@ -20,7 +20,8 @@ _MEMORY_TAINT: Final = "node.kubernetes.io/memory-pressure"
 def pressure_failure(pod: core.Pod, conditions: Collection[str]) -> tuple[str, str] | None:
     """Returns the reason and the message with which the node rejects a pod, or None if it admits the pod.
 
-    `conditions` has the types of the node's pressure conditions that are true, such as DiskPressure.
+    A rejected pod fails with that reason and message. `conditions` has the types of the node's pressure
+    conditions that are true, such as DiskPressure.
     """
     # Static pods and pods with a system-critical priority are never evicted.
     if not conditions or is_never_evicted(pod):

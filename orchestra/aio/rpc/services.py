@@ -38,7 +38,11 @@ def method_of(
     *,
     takes_encoded: bool = False,
 ) -> Method:
-    """Returns the `Method` that a server needs to serve this descriptor with this handler."""
+    """Returns the `Method` that a server needs to serve this descriptor with this handler.
+
+    It has the path, the handler, the request's decoder (None to pass on bytes), the response's encoder, and
+    whether each direction is a stream.
+    """
     return Method(
         path_of(method),
         handler,

@@ -204,7 +204,8 @@ class AgentsService:
     async def Vouch(self, request: agent.VouchRequest, context: Context) -> agent.VouchReceipt | bytes:
         """Records that a node's agent has died while its pods still run.
 
-        The caller is the node's spawner, the process that starts containers and outlives the agent.
+        The caller is the node's spawner, the process that starts containers and outlives the agent. The
+        leader then waits for the agent to restart, instead of treating the node as lost.
         """
         if self._hub is None:
             return await self._forward("Vouch", request, context)

@@ -8,8 +8,8 @@ The server is the first of these that applies:
 - the cluster's address: a virtual IP or another address that leads to a working master (control plane
   server), if the cluster has one;
 - a single master, if there is only one or the user asks for that;
-- the "forwarder": a TCP proxy on HOST (127.0.0.1) to whichever master is ready, which the kubeconfig's
-  credential plugin starts.
+- the "forwarder": a TCP proxy on FORWARDER_ADDRESS (127.0.0.1) to whichever master is ready, which the
+  kubeconfig's credential plugin starts.
 
 A "profile" is the private file with the masters' addresses and the user's credentials, which the plugin and
 the forwarder read. The profiles are in FOLDER, a directory below the user's home.

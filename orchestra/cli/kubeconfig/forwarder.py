@@ -180,7 +180,8 @@ class _Tls:
 
 async def _main(path: str) -> None:
     # A master admits local processes of its own system user without credentials. Any user can connect through
-    # this process, so it marks itself, by a resource limit that the master reads, as not to be trusted so.
+    # this process, so it must not get that trust. It marks itself by setting its soft RLIMIT_LOCKS to 0,
+    # which the master checks.
     with marked_as_relay():
         await Forwarder(path).run()
 

@@ -48,6 +48,7 @@ def _select_resources(session: Session, custom_kinds: Sequence[Kind]) -> list[Re
     built_in_resources: list[Resource | Kind] = [
         resource for resource in built_in() if not resource.is_view or resource.group != resource.stored.group
     ]
+    # `given_flags` has the names of the flags that the user has passed explicitly.
     kinds = [
         kind
         for kind in (*built_in_resources, *preferred_versions(custom_kinds))

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 
 class ListedStorage(VolumeCaches):
-    """Implements `advice.model.SimulatedStorage`.
+    """The simulation's claims and volumes. It implements the protocol `advice.model.SimulatedStorage`.
 
     The methods that are context managers change the storage only until their `with` block ends.
     """

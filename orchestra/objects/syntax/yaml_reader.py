@@ -55,6 +55,7 @@ def read_yaml(text: str, budget: Budget) -> Iterator[Document]:
             # Resets the limit on the number of values, which applies to each document separately.
             budget.next_document()
             yield from _read_chunk(chunk, line_offset, budget)
+        # The budget is used up once aliases have expanded to too much data. The rest is then not read.
         if budget.is_used_up:
             break
 

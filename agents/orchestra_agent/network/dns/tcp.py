@@ -123,8 +123,9 @@ class TcpServer:
             log.debug("closing a connection", client=client, error=repr(error))
 
     async def _next_query(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bytes:
-        """Reads the next query, cut off at QUERY_BYTES as over UDP. Returns b"" at the end of the stream.
+        """Reads the next query. Returns b"" at the end of the stream.
 
+        As over UDP, a query is cut off at QUERY_BYTES (1,024), which is far more than a normal one needs.
         Raises: OSError, also at a timeout.
         """
         async with asyncio.timeout(self._idle_s):

@@ -68,7 +68,8 @@ class ProxyPod:
     is mounted at `folder`. On the node, `folder` is a symbolic link to the volume.
 
     `registry` has the workers of this node's pods, and its `tell_by_uid` passes an input to a pod's state
-    machine. `start` has the agent run a new pod.
+    machine. `start` has the agent run a new pod. `make_configurator` takes the folder, HAProxy's command and
+    its version.
     """
 
     def __init__(
@@ -110,7 +111,10 @@ class ProxyPod:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether a new pod would get a different manifest. That alone is no reason to replace the pod."""
+        """Whether a new pod would get a different manifest.
+
+        `manager.py` replaces such a pod only if HAProxy has to start again, or keeps failing to take changes.
+        """
         worker = self.worker
         # A manifest's uid is a digest of its content, and a started pod's uid is that with a random suffix.
         return bool(worker and self._manifest and not worker.uid.startswith(self._manifest[2].metadata.uid))
@@ -220,8 +224,9 @@ class ProxyPod:
     async def wait_for_open_requests(self, endpoints: frozenset[Address]) -> None:
         """Waits, for at most a second, until HAProxy has no open request to any of these endpoints.
 
-        The endpoints' own nodes cannot check this, since to them a connection with a request looks like an
-        idle one.
+        The agent acknowledges their removal only afterwards, and their pods get SIGTERM only when all nodes
+        have done so. The endpoints' own nodes cannot check for open requests, since to them a connection with
+        a request looks like an idle one.
         """
         pause = _FIRST_PAUSE_S
         # An error means that HAProxy has exited, and so has no open requests.

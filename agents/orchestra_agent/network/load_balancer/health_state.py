@@ -13,7 +13,7 @@ class ServiceHealth(NamedTuple):
 
     # The Unix time, in seconds, since which the node has been unhealthy; None while it is healthy.
     failing_since: float | None
-    # Whether the node is about to be deleted.
+    # Whether the node is about to be deleted. /healthz then fails, even if the node is healthy.
     is_leaving: bool
     # The proxy mode: "nftables" or "userspace".
     mode: str

@@ -68,8 +68,8 @@ class PolicyTableModel:
         self._numbers: dict[Ports, int] = {ALL_TRAFFIC: table.ALL_PORTS}
         # `ports_number` turns an index into a number that reads the same in both byte orders.
         self._next_numbers = map(table.ports_number, cycle(range(1, 0xFFFF)))
-        # By pod number, the limit that a pod's policies exceed. Such a pod is allowed nothing in that
-        # direction.
+        # By pod number, a message that names the limit which the pod's policies exceed. Such a pod is allowed
+        # nothing in the direction that exceeds it.
         self.refusals: dict[int, str] = {}
 
     @property
@@ -95,6 +95,7 @@ class PolicyTableModel:
         allows anything that neither the old nor the new state allows: deletions, then additions, then the
         changes of which pods are isolated.
         """
+        # Both calls reassign addresses to classes, and return the changes that this needs in the kernel.
         changes = list(self._classes.set_members(desired.peers))
         if desired.version != self._version:
             changes += self._classes.set_ranges(desired.ranges)

@@ -30,7 +30,8 @@ class LeaseRenewer:
         pace: returns the heartbeat intervals for the cluster's current size, whether that size counts as
             large, and the wanted extension of leases. The extension is added to a lease's normal duration, to
             cover the time that the agents of a large cluster need to reach a new leader.
-        extend: takes that extension in milliseconds, and returns how much of it may be granted.
+        extend: takes that extension in milliseconds, and stores it so that a later leader waits long enough
+            for the leases to expire. It returns how much may be granted, which is less if storing fails.
     """
 
     def __init__(
@@ -49,7 +50,8 @@ class LeaseRenewer:
     def renew(self, outbox: Outbox, asked_ns: int) -> None:
         """Queues the answer to a heartbeat that the agent sent at `asked_ns`, by the agent's own clock.
 
-        If the confirmation fails, no answer is sent, and the agent asks again with its next heartbeat.
+        The answer repeats that time, because the agent counts its renewed lease from it. If the confirmation
+        fails, no answer is sent, and the agent asks again with its next heartbeat.
         """
         self._unanswered[outbox] = asked_ns
         if self._task is None or self._task.done():

@@ -106,7 +106,8 @@ class ControllerContext:
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "selections", PodSelectorIndex(self.informers.of(POD)))
-        # The function returns whether controllers have used up their time in the event loop's last iteration.
+        # `is_bulk_work_waiting` returns whether the controllers have used up their share of the time in the
+        # event loop's last iteration.
         object.__setattr__(self, "bursts", PodBursts(self.clock, is_bulk_work_waiting))
         # With `replays=False`, the handler is not called for the pods that are cached already.
         self.informers.of(POD).subscribe(self.bursts.pod_changed, replays=False)

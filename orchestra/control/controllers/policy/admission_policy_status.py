@@ -57,6 +57,7 @@ class PolicyStatusReconciler:
         resources = checking.forms_to_check(policy.spec, self._kinds)
         status = copy.deepcopy(policy.status)
         status.observedGeneration = policy.metadata.generation
+        # Calls with the same `queue_name` run one at a time, which leaves threads free for disk I/O.
         checked = await compute_in_thread(
             partial(checking.type_check, policy.spec, *resources), queue_name="type-checking"
         )

@@ -105,6 +105,7 @@ class _PlannerLoop:
         caches: tuple[Informer, ...] = (*self._caches.values(), *shared)
         for cache in caches:
             await cache.synced.wait()
+        # The code that explains why a route does not work reads the Gateway API's objects from here.
         edge.gateway_caches = self._caches
         with ExitStack() as stack:
             stack.callback(self._queue.close)
@@ -180,7 +181,7 @@ class _PlannerLoop:
         """Compiles a route's regular expressions in a thread, so that its plan finds them cached."""
         obj = self._caches[ref.kind].get(ref.namespace, ref.name) if ref.kind in self._caches else None
         if obj is not None and has_patterns(obj):
-            # "ingress" names the queue in which such calls wait for their turn.
+            # Calls with the same queue name, here "ingress", run one at a time.
             await compute_in_thread(partial(compile_ahead, obj), "ingress")
 
     def _parsed(self, ref: ResourceRef) -> ParsedResource | None:

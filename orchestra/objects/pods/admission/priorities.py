@@ -46,8 +46,12 @@ def admit(pod: core.Pod, priority_class: scheduling.PriorityClass | None) -> str
     """Sets a new pod's priority and preemption policy, in place.
 
     `priority_class` is the class that the pod names, or else the default class; None if there is none.
-    Normally returns "". If a pod without a class sets another preemption policy than the default, it keeps
-    that policy, and the result is the error with which Kubernetes would reject the pod.
+
+    Returns "", unless a pod without a class sets another preemption policy than the default. The pod then
+    keeps its policy, and the result is the message with which Kubernetes would reject it. The admission
+    plugin rejects such a pod if it comes through the REST API. It admits one from Orchestra's own gRPC API
+    (with the message as a warning) or from a controller, because Orchestra 0.4.0 accepted such pods.
+
     Raises: Forbidden if the named class does not exist, or the pod's own values contradict its class.
     """
     spec = pod.spec

@@ -53,7 +53,7 @@ def parse_idle_ns(text: str) -> int:
 
 
 def validate_sleeping(errors: FieldErrors, obj: ApiObject) -> None:
-    """Checks the annotations of a workload that can sleep."""
+    """Checks the annotations of a workload that can sleep, and adds each violation to `errors`."""
     annotations = obj.metadata.annotations
     # `parse_replicas` returns 0 for a text that is not a number.
     if ASLEEP in annotations and not parse_replicas(annotations[ASLEEP]):

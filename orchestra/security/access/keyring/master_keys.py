@@ -67,7 +67,8 @@ class MasterKeys:
         # The state for which `server_tls` was issued: by authority ID, whether the keyring had its key.
         self._issued_for: dict[str, bool] | None = None
         # Each master confirms in the Trust record which stage it has reached. This is the highest stage that
-        # this master confirms. It is lowered if one of its listening servers cannot switch to TLS.
+        # this master confirms. It is lowered to OPEN if one of its listening servers cannot switch to TLS,
+        # which keeps `orchestra cluster secure` from going on.
         self.stage_max = pb.SECURE
         self._set_current(stored.trust, stored.keyring)
 

@@ -122,7 +122,8 @@ class ConfigFolder:
                 shutil.rmtree(self._path / name)
         self._keep_only("certificates", {file.rpartition("/")[2] for file in state.pems})
         # "admin" and "master" are HAProxy's control sockets, and each HAProxy frontend has a socket too. The
-        # agent holds requests for a Service that has been scaled to zero, and later sends them to RELEASED.
+        # agent holds requests for a Service that has been scaled to zero, and later hands them back to
+        # HAProxy through the socket with the name RELEASED.
         self._keep_only("sockets", {"admin", "master", RELEASED, *state.frontends})
 
     def _keep_only(self, folder: str, names: set[str]) -> None:

@@ -20,6 +20,7 @@ from orchestra_agent.runtime.spawner.control_groups import cgroups
 from orchestra_agent.runtime.spawner.linux import process_tags
 from orchestra_agent.runtime.spawner.state import Serializable
 
+# This replaces `typing.TYPE_CHECKING`, because importing `typing` would make the spawner larger.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import ClassVar, Self
@@ -105,6 +106,7 @@ class SpawnedProcess(Serializable):
         self.timed_out = False
         # The status from waitpid(2), or None until the process is reaped.
         self.wait_status: int | None = None
+        # The Unix time of the exit, in nanoseconds like `started_ns`; 0 until then.
         self.exited_ns = 0
         self.ended = False
         # Whether the agent has sent the stop signal, and that signal's number.

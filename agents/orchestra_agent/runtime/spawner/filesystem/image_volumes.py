@@ -43,6 +43,7 @@ def make(config: ProcessConfig, upper: str, others: Sequence[MountSpec]) -> list
     for number, path in enumerate(config["image_volumes"]):
         folder = f"{upper}/volume-{number}"
         mount = MountSpec(source=folder, target=path, read_only=False, volume=folder, kind=KIND)
+        # `in_image` means that the container's root is an image, and not the node's own files.
         mount.in_image = True
         # This setting is true if no cgroup restricts the container's devices.
         mount.flags = syscalls.MS_NODEV if config["no_devices_in_volumes"] else 0

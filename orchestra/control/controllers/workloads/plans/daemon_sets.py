@@ -141,7 +141,7 @@ class DaemonNodePlan:
     status_counters: tuple[str, ...] = ()
     # The template hashes of the node's pods.
     revisions: tuple[str, ...] = ()
-    # The wall time at which a ready pod becomes available.
+    # The next wall time at which a ready pod has been ready for minReadySeconds, and so becomes available.
     available_at_ns: int | None = None
 
     @property

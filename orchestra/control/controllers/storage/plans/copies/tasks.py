@@ -19,7 +19,8 @@ nodes' agents (their kubelets), and a `Wait` step lasts until a given time or un
 
 `observed` is what the controller knows about the volume and the cluster. `observed.node` has the volume's
 data now, and `task.node` is the node on which the task's result will be. `task.name` names the snapshot that
-is taken, restored or removed. `record.title` names a task for messages, as in "move to n2".
+is taken, restored or removed. `record.title` names a task for messages, as in "move to n2". Times in
+nanoseconds are those of the monotonic clock, and `observed.wall_seconds` is the Unix time.
 
 A volume's directory on a node has subfolders: DATA_FOLDER with the live data, COPY_FOLDER with the last
 complete copy of it (such as the replica), and those of the snapshots. A `Copy` is the record's entry for a
@@ -251,7 +252,8 @@ def _advance(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
     if task.verb == record.SNAPSHOT:
         target = observed.new_snapshot(task.name, task.node, task.id).folder
     elif (task.verb, task.stage) == (record.MOVE, record.COPYING):
-        # Without a target folder, the copy is a draft.
+        # Without a target folder, the receiver keeps the copy as a draft. The copy in the stage STOPPING then
+        # has to transfer only the changes, which shortens the time without pods.
         target = ""
     commands = observed.copy_commands(source.node, source.folder, task.node, target)
     return observed.run_or_wait(RunJob(_job(task), [commands], partial(_record_copy, observed, copies, task)))
@@ -328,7 +330,8 @@ def _record_install(observed: VolumeObserved, copies: Copies, task: Task, result
         copies.snapshots.append(aside)
         task.summary += f"; the data that was there is snapshot {aside.name}"
     if task.verb == record.RESTORE and task.node == observed.node:
-        # `new_data` records in the volume that its data has been replaced.
+        # `new_data` counts this replacement of the data in the volume's version annotation. After the cluster
+        # is restored from a backup, that version shows whether a node has a newer state of the volume.
         return replace(
             _succeed(copies, task, "VolumeRestored", f"is restored from {task.name}"), new_data=True
         )
