@@ -21,8 +21,9 @@ _KEPT_MAX: Final = 8
 # The entries of the data directory that are checked at start. The agent and the spawner (its container
 # runtime) create them. `kept` has the agent's copy of its pods and their configuration, `mount-points` is an
 # overlay layer with the mount points that an image may lack, and in `layer-trial` the spawner tests whether
-# overlayfs works. `spawner.tag` has the random number that marks this node's processes. The folder
-# `manifests` (static pods) is not checked because users own it, nor agent.lock, which is open already.
+# overlayfs works. `spawner.tag` has the random number that marks this node's processes, and
+# `spawner.tag.copy` has the same number with a checksum. The folder `manifests` (static pods) is not checked
+# because users own it, nor agent.lock, which is open already.
 _FOLDERS: Final = ("images", "kept", "layer-trial", "mount-points", "pods", "spawner")
 _FILES: Final = ("spawner.log", "spawner.tag", "spawner.tag.copy")
 _SOCKETS: Final = ("spawner.sock",)

@@ -80,7 +80,10 @@ class FailoverGuard:
         return handle
 
     def _end_watches(self) -> None:
-        """Ends the watches, which would miss the cluster's changes. Clients resume them at another master."""
+        """Ends the watches with UNAVAILABLE, because they would miss the cluster's changes.
+
+        Clients resume them at another master.
+        """
         for task in tuple(self._watches):
             end_call(task)
 

@@ -147,7 +147,7 @@ class FlagSources:
 
 
 def check_values(flags: Iterable[Flag], values: Mapping[str, object], origin: str) -> None:
-    """Validates the entries of a future configuration file, which may be meant for another machine.
+    """Validates the entries of a configuration file before it is written, possibly on another machine.
 
     It checks each value separately, and not their combination.
 

@@ -5,8 +5,9 @@ Nodes, and runs the *provider*, the administrator's program that starts and stop
 
 A *shape* is a kind of node that the provider offers, like a node group of Kubernetes' cluster-autoscaler. An
 *order* is a request to the provider for more nodes. Each shape has a *record* of its open orders and recent
-failures, which is stored in a ConfigMap. A record's `coming` counts the ordered nodes that are not usable
-yet, and its `retry` is the time at which the back-off after a failure ends.
+failures, which is stored in a ConfigMap. A record's `coming` counts the ordered nodes that are not yet Ready
+and free of the taints for node conditions. Its `newcomers` are those of them that have registered already,
+and its `retry` is the time at which the back-off after a failure ends.
 
 A node that is being removed passes through *stages*, which are stored in an annotation (`state.py`): DRAINING
 (its pods are evicted), REMOVING (the provider has been asked to remove it) and REMOVED (the provider has
@@ -156,6 +157,7 @@ class NodeAutoscaler:
             self._informer_of(kind).subscribe(lambda old, new: self._changed.set(), replays=False)
             for kind in _WATCHED_KINDS
         ]
+        # The delay after a failed round doubles from 200 ms up to 10 s.
         backoff = Backoff(200, 10_000, rng=self._objects.rng)
         try:
             while True:

@@ -57,6 +57,8 @@ async def remove(
     await check_removable(cluster, remote, force=force)
     if not is_away and await cluster.get_node(remote.name) is not None:
         await cluster.drain(remote, force=force)
+    # For MASTER this removes the host from the Raft group, if it is a member. For AGENT, below, it revokes
+    # the credentials of the host's agent.
     await cluster.remove_from_cluster(remote.name, MASTER)
     if is_away:
         remote.show_note("Orchestra stays on its disk.")

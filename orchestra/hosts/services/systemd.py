@@ -37,7 +37,7 @@ class SystemdService(SystemService):
     """A service that systemd runs, controlled through systemctl and journalctl.
 
     `layout.role` is "master" or "agent", and `layout.unit` is the path of the unit file. `SystemService`
-    documents the methods.
+    documents the methods. Its `_start_error` builds the error for a failed start, with the log's last lines.
     """
 
     @property

@@ -81,7 +81,8 @@ class IngressLoader:
     def handle(self, orders: wire.Orders, pending: asyncio.Task[None] | None) -> asyncio.Task[None] | None:
         """Applies a batch of updates, after the agent's other components have applied it.
 
-        `pending` ends when those components have caught up. The returned task also waits for the proxy.
+        `pending` ends when those components have put the batch into effect. The returned task also waits for
+        the proxy, and the agent acknowledges the batch to the master when it ends. None means no wait.
         """
         if not self._is_loaded and any(order.object.HasField("route") for order in orders.orders):
             pieces = self._manager.pieces

@@ -2,8 +2,9 @@
 
 The leader (the master that runs the controllers) translates Ingresses and Gateway API objects into routes
 (`routes_v1.proto`), and sends them in pieces: fronts (listening ports), hosts with their rules, and
-certificates. `loader.py` creates the `IngressManager` with the first piece. On a rootless node a second
-HAProxy, the relay, listens on the machine's ports and forwards connections to the proxy (see `relay.py`).
+certificates. `loader.py` creates the `IngressManager` with the first piece. On a rootless node, whose agent
+is not root, the pod network is in a separate network namespace. On such a node a second HAProxy, the relay,
+listens on the machine's ports and forwards connections to the proxy (see `relay.py`).
 
 A proxy that an earlier agent has started may have a newer configuration than that agent stored on disk. So it
 is left unchanged until a master has sent the current routes and Services.
@@ -70,8 +71,8 @@ class IngressManager:
         start_pod: Callable[[core.Pod], None],
         record: Callable[[None, RecordEvent], None],
     ) -> None:
-        # The current routes. It is false while there are none. Its `backends` are the Service ports that they
-        # use.
+        # The current routes. `pieces` is falsy while there are none, and its `backends` are the Service ports
+        # that the routes use.
         self.pieces = RoutePieces()
         self._context = context
         self._registry = registry
@@ -209,6 +210,7 @@ class IngressManager:
         if self._relay not in pods:
             await self._relay.stop(at_once=True)
         ready = [pod for pod in pods if await pod.reconcile(program, environment)]
+        # A proxy that listens on an IP address which is no longer the node's is reconfigured in any case.
         if ready and (self._is_current or self._listening.is_at_stale_address(self._context.node.address)):
             assignment = (
                 await self._choose(is_bound=True) if pods[-1] in ready else self._listening.assignment
@@ -231,6 +233,7 @@ class IngressManager:
         if holder is not None:
             await holder.listen(desired)
         if removed_endpoints := await pod.apply(desired):
+            # The batch of updates is acknowledged only after the requests to these endpoints have ended.
             self._progress.finish_in_background(pod.wait_for_open_requests(removed_endpoints))
         if holder is not None:
             holder.release()
@@ -325,14 +328,15 @@ class IngressManager:
         pieces = self.pieces
         layout = self._network.pods.layout
         nodes = () if layout else tuple(network.topology.nodes.values())
+        # These nodes do not answer this agent's network checks.
         unreachable_nodes = frozenset(network.pods.rules.unreachable_nodes)
         node_facts = NodeRoutingFacts(
-            # The last value is the cluster's DNS domain.
             self._node,
             self._context.node.address,
             layout,
             unreachable_nodes,
             nodes,
+            # The cluster's DNS domain.
             network.pods.domain,
         )
         # Keep the old object if it is equal, because it caches derived values.

@@ -53,10 +53,11 @@ class Transaction:
     """The nft commands of one change, and the work that has to follow them."""
 
     commands: list[str] = field(default_factory=list)
-    # The current endpoints of each UDP frontend that has changed. Tracked flows to other endpoints are stale.
+    # The current endpoints of each UDP frontend that has changed. The caller deletes the connection tracking
+    # entries of flows to other endpoints.
     changed_udp: dict[NatFrontend, set[Address]] = field(default_factory=dict)
-    # Whether it adds the chains that hold the packets to Services that are scaled to zero (see
-    # sleep_rules.py). These chains then need a netfilter queue.
+    # Whether it adds the chains for Services whose idle workloads are scaled to zero (see sleep_rules.py).
+    # These chains need a netfilter queue, in which a new connection waits until a pod has started.
     adds_holding_chains: bool = False
 
 

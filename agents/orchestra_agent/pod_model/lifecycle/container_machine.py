@@ -4,6 +4,8 @@
 containers of a pod start and stop. Nothing here does I/O: transitions change the `ContainerState` and append
 instructions, which the pod's worker (the task that runs the pod) carries out. The table at the end of the
 file lists all transitions. The class `Event` is their input; `RecordEvent` records a Kubernetes Event.
+`ReportStatus` sends the pod's status to the control plane. In the event for the end of a hook, `message` is
+the hook's error, or "" if it has succeeded.
 
 A run is one start of a container; each restart is a new run with the next number. The `plan` of a container
 or a pod holds the settings from its manifest. A `Moment` is the time by the monotonic and the wall clock.

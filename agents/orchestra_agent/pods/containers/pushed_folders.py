@@ -40,6 +40,9 @@ async def adapt_to_node(
 ) -> ContainerSpec:
     """Checks the node's Python version, and returns the spec with which the pushed folder runs on this node.
 
+    `spec` tells the container runtime how to start the container. `context` has the inputs of that start
+    which do not come from the pod's manifest.
+
     Raises: EnvironmentFailure if the version does not fit, VolumeFailure, OSError.
     """
     # This is the container's own image. Its label names the Python version that its packages need.
@@ -47,6 +50,7 @@ async def adapt_to_node(
     needed = image.config.labels.get(labels.PYTHON) if image else None
     if needed:
         installed = await in_thread(python_version)
+        # "" means that the version of the node's python3 could not be determined.
         if installed not in ("", needed):
             raise EnvironmentFailure(
                 f"the image's packages are for Python {needed}, and this node's python3 is now {installed}: "

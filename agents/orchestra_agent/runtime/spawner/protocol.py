@@ -79,7 +79,8 @@ class SecuritySettings(TypedDict):
     hides_accounts: bool
     # Whether the capabilities are ambient, so that a user other than root has them too.
     is_ambient: bool
-    # Whether the process gets the scheduling policy SCHED_BATCH.
+    # Whether the process gets the scheduling policy SCHED_BATCH. The node's ingress proxy does, so that it
+    # does not preempt its backends.
     is_batch: bool
 
 
@@ -284,14 +285,18 @@ class RememberRequest(PodRequest, RememberOptions):
 class DeathNoticeOptions(TypedDict):
     """The keys of `bequeath` that have defaults."""
 
-    # How long the call is held open. With 0 it is made once.
+    # For how many seconds the call is held open, so that the master notices if the machine goes down too.
+    # With 0 it is made once.
     stays_s: float
     # The server's name, and the files of the CA bundle, the certificate and the key. Empty for plain text.
     tls: Sequence[str]
 
 
 class DeathNoticeRequest(DeathNoticeOptions):
-    """`bequeath` sets the gRPC call that the spawner makes to a master if the agent dies."""
+    """`bequeath` sets the gRPC call that the spawner makes to a master if the agent dies.
+
+    The call says that the pods still run, so the master waits for a new agent instead of replacing them.
+    """
 
     # The master's address.
     host: str

@@ -103,7 +103,10 @@ class Http2Request(HttpRequest):
         _wake(self._waiter)
 
     def expire_if_incomplete(self) -> None:
-        """Does nothing, because the handler enforces its own deadlines on slow requests."""
+        """Does nothing. The connection calls this periodically, so that a slow request can be ended.
+
+        An HTTP handler enforces its own deadlines instead.
+        """
 
     def on_cancelled(self) -> None:
         """Cancels the handler, because the client has cancelled the request or disconnected."""
@@ -207,6 +210,7 @@ class Http2Request(HttpRequest):
 
     async def begin(self, status: int, headers: Headers) -> None:
         self._check_open()
+        # Once the status is sent, the handler can only stream the body, and not return an HttpResponse.
         self.has_begun = True
         self._connection.sender.send_headers(self._stream, self._block(status, headers))
         self._connection.flush_soon()

@@ -77,7 +77,8 @@ class Rounds:
     def delay_ms(self) -> int:
         """Returns the longest delay that the rate limit adds before a change reaches the last agent.
 
-        It is 0 in a small cluster, which has no rate limit.
+        It is 0 in a small cluster, which has no rate limit. Code that waits until all agents have a change
+        extends its timeout by this delay.
         """
         # Nodes count too, because most agents have yet to connect after a change of leader.
         agents = max(len(self._nodes), len(self._outbox_events))
@@ -142,7 +143,10 @@ class Rounds:
             asyncio.get_running_loop().call_soon(self._wake_some)
 
     def expedite(self) -> None:
-        """Suspends the slowdown by BURST_FACTOR until all changes so far have been through a round."""
+        """Suspends the slowdown by BURST_FACTOR until all changes so far have been through a round.
+
+        It is called when something waits for those changes, such as connections that wait for an endpoint.
+        """
         self._awaited_number = self.table.next_position_number()
 
     def _agent_seconds(self) -> float:

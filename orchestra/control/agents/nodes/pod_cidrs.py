@@ -47,6 +47,7 @@ def _has_old_agent(node: core.Node) -> bool:
     """Whether a node is not simulated and has an agent of release 0.3.0, which predates the pod network.
 
     Such an agent does not set NETWORK_LABEL, which says what kind of network the node can give to pods.
+    RUNTIME_LABEL says how the node runs containers. It is "simulated" for a fake node that runs none.
     """
     labels = node.metadata.labels
     return NETWORK_LABEL not in labels and labels.get(RUNTIME_LABEL, "simulated") != "simulated"
@@ -244,6 +245,7 @@ class PodCidrAllocator:
 
     async def _node_within(self, wider: Network, cluster_range: Network) -> str:
         """Returns a message that names a node whose own address lies in the part to be added, or ""."""
+        # `iterate_time_sliced` lets other tasks run during a long loop.
         async for node in iterate_time_sliced(self._nodes.list()):
             for each in node.status.addresses:
                 if each.type.endswith("IP") and not ip_problem(each.address):

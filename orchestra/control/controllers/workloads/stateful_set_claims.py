@@ -56,6 +56,7 @@ class StatefulSetClaims:
         self._claims = context.informers.of(PERSISTENT_VOLUME_CLAIM)
         self._volumes = context.informers.of(PERSISTENT_VOLUME)
         self._classes = context.informers.of(STORAGE_CLASS)
+        # The StatefulSet controller starts to reconcile only once these caches are synced.
         self.informers = (self._claims, self._volumes, self._classes)
         self._sets.add_index(_STEM, _stems_of_set)
         self._claims.add_index(_STEM, lambda claim: (_stem_of_claim(claim),))

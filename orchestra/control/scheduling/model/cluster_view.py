@@ -73,7 +73,8 @@ class ClusterView:
         if changes_domains:
             self.topology.domains_changed()
         elif view.taints != taints:
-            # The counters that cover only some nodes may no longer be for the sets that pods ask for.
+            # Some pod counts cover only the nodes that a pod's constraints allow. With other taints, pods ask
+            # for counts over other sets of nodes, so updating the old counts would only cost time.
             self.topology.drop_partial_counters()
         for shape in moving:
             self.count(view, shape, 1)

@@ -160,7 +160,8 @@ class NumberedNodes:
         self.all: NodeSet = 0
         # For each image name, the nodes that have the image, by its size in bytes on the node.
         self.images: dict[str, NodesByValue] = {}
-        # Pauses a scheduling decision that computes for too long. All caches of a ClusterView share it.
+        # Interrupts a scheduling decision that computes for too long, by raising DecisionPaused from `spend`.
+        # The scheduler then queues the pod again. All caches of a ClusterView share this budget.
         self.work_budget = WorkBudget()
         # Logs the numbers of the nodes that have changed. Changes of their pods do not count.
         self._changes = ChangeLog()

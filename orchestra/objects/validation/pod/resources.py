@@ -4,8 +4,9 @@
 Source: Kubernetes' validateResourceRequirements and validatePodResources.
 
 FieldErrors collects the errors. Those added through `errors.lenient` are for rules that Orchestra 0.4.0 did
-not enforce. They reject a write that asks for strict validation, as REST requests do, and are otherwise only
-warnings. `with_kubernetes_path` gives the path that Kubernetes reports for an error, where ours differs.
+not enforce. They reject a REST request. A write by a controller or through Orchestra's own gRPC API succeeds
+with a warning. `with_kubernetes_path` gives the path that Kubernetes reports for an error, where ours
+differs.
 """
 
 from collections.abc import Mapping

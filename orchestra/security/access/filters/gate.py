@@ -197,6 +197,7 @@ class Gate:
             lambda: self._authenticator.identify(context, _bearer_token(metadata))
         )
         user, rights = parse_impersonation(metadata)
+        # `expires_seconds` is the Unix time at which the credential expires, or 0 if it never does.
         is_exempt = identity.user.is_superuser and not rights and not identity.expires_seconds
         caller = context.origin().state = AuthenticatedCaller(
             metadata, epoch, identity, user or identity.user, rights, is_exempt, source

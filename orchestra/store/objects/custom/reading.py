@@ -55,8 +55,8 @@ class CustomReader:
         Raises: BadRequest.
         """
         metadata_selector, content_selector = selection.split(form, fields)
-        # `everything` is true for an empty selector. The Filter passes the objects that match its own
-        # selectors on to `refine`.
+        # `everything` is true for an empty selector. The Filter first applies the selectors for metadata,
+        # and then lists only those of the matching objects that `refine` returns.
         refine = (
             None if content_selector.everything else partial(self._filter_by_content, form, content_selector)
         )

@@ -50,6 +50,7 @@ async def delete_matching(
     try:
         while True:
             page = await lister.page(object_filter, COLLECTION_PAGE_SIZE, after=after)
+            # `kvs` are the page's entries in the key-value store, whose values are the encoded objects.
             objects = await lister.decoded(object_filter.kind, page.kvs)
             for first in range(0, len(objects), COLLECTION_CONCURRENCY):
                 batch = objects[first : first + COLLECTION_CONCURRENCY]

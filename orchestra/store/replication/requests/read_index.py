@@ -72,7 +72,8 @@ class ReadQueue:
         self._requests: dict[int, int] = {}
         # When the last request was sent.
         self._requested_at = 0.0
-        # Whether the core has answered a request without an index, so that it is repeated at the next tick.
+        # Whether the core has answered a request without an index, as it does while there is no leader. The
+        # request is then repeated at the next tick.
         self._was_rejected = False
         # A read index that was not applied yet when it arrived, and the time of its arrival. It is replaced
         # only after it has been applied, so it shows how long this member has been behind.
@@ -150,7 +151,10 @@ class ReadQueue:
 
     @property
     def behind_since(self) -> float | None:
-        """Since when reads have been waiting for a read index or for it to be applied, or else None."""
+        """Since when reads have been waiting for a read index or for it to be applied, or else None.
+
+        If that lasts too long, the member counts as out of contact with the leader.
+        """
         index, since = self._awaited
         return since if index > self.applied_index else self._unanswered_since
 

@@ -5,8 +5,9 @@ plugins look up the related objects through `self._lookups`, a cache of the stor
 `orchestra.objects.pods`. A plugin's `mutate` runs before validation, and `admit` after it. `mutate_again`
 runs after a mutating webhook has patched the object.
 
-A "strict" write, such as one through the REST API, gets exactly Kubernetes' behaviour. Other writes stay
-compatible with Orchestra 0.4.0. So `request.refuse_if_strict` fails a strict write, and warns about others.
+A write through the REST API is "strict", and gets exactly Kubernetes' behaviour. Writes by controllers and
+through Orchestra's own gRPC API stay compatible with Orchestra 0.4.0. So `request.refuse_if_strict` fails a
+strict write, and lets any other continue with a warning.
 """
 
 from collections.abc import Callable
@@ -35,7 +36,8 @@ class DefaultTolerations(Plugin["core.Pod"]):
     operations = (CREATE, UPDATE)
 
     async def mutate(self, request: "Request[core.Pod]") -> None:
-        # This also annotates a pod whose author has written one of the default tolerations explicitly.
+        # This also annotates a pod whose author has written one of the default tolerations explicitly. The
+        # node lifecycle controller honors an explicit toleration of unreachable nodes, but not the default.
         default_tolerations.add_defaults(request.obj, request.old)
 
     async def mutate_again(self, request: "Request[core.Pod]") -> None:
@@ -153,10 +155,12 @@ class PodRuntimeClass(LookupPlugin["core.Pod"]):
 
     async def mutate(self, request: "Request[core.Pod]") -> None:
         pod = request.obj
-        # A pod needs it if it names a RuntimeClass, or sets an overhead.
+        # A pod needs this plugin if it names a RuntimeClass, or sets an overhead.
         if runtime_classes.needs_admission(pod):
             name = pod.spec.runtimeClassName
             found = await self._lookups.get(request, RUNTIME_CLASS, name) if name else None
+            # This changes the pod in place. It raises Forbidden if the class does not exist, contradicts the
+            # pod, or is for a sandboxed runtime.
             runtime_classes.admit(pod, found)
             if found is not None:
                 # There is a warning if Orchestra's nodes do not provide the class's handler.
