@@ -1,13 +1,14 @@
 """The node's image store: tracks which images are present, their names, and which of them are in use.
 
 It applies a container's imagePullPolicy, shares a pull between concurrent callers, and removes unused images.
-`in_cluster.py` extends it. The terms:
+`in_cluster.py` has a subclass that reports the images to the masters and shares their layers. The terms:
 
 - The *puller* is the child process that downloads and unpacks; `puller/jobs.py` describes its messages.
 - A caller that uses an image *holds* it, under its own key, the `holder`. A held image is not removed.
 - The *masters* run a built-in registry, which is asked first for names without a registry host. Other nodes
   (*peers*) can supply the layers of its images.
-- A *pushed folder* is an image of that registry that has no base image, and runs on the node's own files.
+- A *pushed folder* is an image of that registry that contains only /app. Its containers get all other files
+  from the node's root file system.
 - A tag has *moved* when the masters have told the node that it now names another image in their registry.
 - A *record* is the metadata of one local image. Its `names` map each name to the sequence number of the pull
   that has set it, and its `parts` are the base names of the image's files and folders in the store.

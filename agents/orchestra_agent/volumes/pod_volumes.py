@@ -9,7 +9,7 @@ While the pod runs it calls `refresh`, and at the end `close` and `release`.
 
 A volume is *persistent* if it is backed by a PersistentVolumeClaim or is an NFS export. A volume has
 *generated* files if it is a configMap, secret, downwardAPI or projected volume. An update swaps these files
-atomically, and the *replaced* files stay on disk for a while longer.
+atomically. The *replaced* files stay on disk for a while, because a program may be about to open one.
 """
 
 import asyncio

@@ -56,6 +56,8 @@ async def keep_service_awake(
                     if leader_changed is None:
                         await first_of(hold_use_stream())
                     else:
+                        # `first_of` waits for the first to finish and cancels the other, so that the loop
+                        # repeats the call at the new leader.
                         await first_of(hold_use_stream(), leader_changed())
                 await asyncio.sleep(_RETRY_SECONDS)
         except (ApiError, StoreUnavailable) as error:

@@ -74,6 +74,7 @@ class _Tokens:
             # The default lifetime is one hour.
             request.spec.expirationSeconds = TOKEN_SECONDS
         write_options = parse_write_options(call, "CreateOptions")
+        # This runs admission control, and returns the request with the changes of mutating webhooks.
         request = await admit_token_request(
             self._objects,
             target.namespace,
@@ -101,6 +102,7 @@ class _Tokens:
         # agent (like the kubelet), and otherwise "".
         caller = CALLER.get()
         if caller.user.node:
+            # A node may request only a token that a projected volume of one of its own pods asks for.
             check_node_token(caller.user.node, bound, spec)
         # A token that a node requests is tied to the node's credential (the token's `holder`), and becomes
         # invalid if that credential is revoked.

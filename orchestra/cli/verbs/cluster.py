@@ -7,7 +7,8 @@ controllers. The commands here only request each step and poll the SecurityStatu
 
 An "authority" is a certificate authority (CA) of the cluster. A master or a node is "behind" until it has the
 newest stage and keys, and a Secret is behind until it is encrypted with the newest key. A "join string" is
-the token with which a new machine joins the cluster.
+the token with which a new machine joins the cluster. A ".keys file" is saved beside a backup, and has the
+cluster's keys that are needed to restore it.
 
 A `Session` is one run of a command: its flags' values (`options`), its API client and its output.
 """

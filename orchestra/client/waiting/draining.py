@@ -205,6 +205,7 @@ class _Evictions:
         self._pending[name] = _NOT_CHECKED_YET
         try:
             async with asyncio.timeout_at(self._replacements_deadline):
+                # The result is the workload's last state, or None if its controller has been deleted.
                 workload = await tracked.reader.until(is_over)
             why = (
                 workload.unschedulable_message
@@ -267,6 +268,7 @@ class _Evictions:
             if tracked and workload:
                 if tracked.ready_before is None:
                     tracked.ready_before = len(workload.ready)
+                # There is a reason if this is the workload's last ready pod and another one is on its way.
                 reason_to_wait = workload.why_not_to_evict(pod) if self._waits_for_replacements() else ""
                 if reason_to_wait:
                     raise TooManyRequests(reason_to_wait)

@@ -73,7 +73,8 @@ class PartialFile:
         reserve = reserved_bytes(usage.total)
         if usage.free - len(data) < reserve:
             raise OSError(errno.ENOSPC, f"its last {reserve >> 20} MiB are for the store: free some space")
-        # A master's machine is often a node too, so the node's reserve of disk space applies as well.
+        # A master's machine is often a node too. This raises ENOSPC if the data would bring the disk close to
+        # the default thresholds at which a node evicts pods.
         DiskBudget(self.path.parent).check(len(data))
         with self.path.open("r+b") as file:
             file.seek(self.size)

@@ -61,6 +61,7 @@ class RegistryServer:
         """Returns the response to a request, also for an error. None means that it has been streamed."""
         try:
             self._refuse_browsers(request)
+            # Why this master cannot serve now, or "" if it can.
             problem = self._service.unavailable_reason()
             # With this header, which is a (name, value) pair, a client states that it can try other masters.
             # It is refused at once while this master is cut off from its peers.

@@ -77,7 +77,8 @@ class IngressSettings:
     from_to_www: bool = False
     upstream_host: str = ""
     forwarded_prefix: str = ""
-    # A canary Ingress asks for a share of another Ingress's requests, so it must not take over those paths.
+    # A canary Ingress asks for a share of another Ingress's requests. Orchestra does not support that and
+    # refuses it, and it must not take over the other Ingress's paths.
     is_canary: bool = False
     # Messages for the user, each a sentence without a full stop. With any refusal, the Ingress is not served.
     refusals: list[str] = field(default_factory=list)

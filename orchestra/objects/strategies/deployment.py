@@ -3,7 +3,8 @@
 A Deployment keeps a number of pods running, and replaces them gradually when their template changes. The base
 class in `strategy.py` documents each attribute and hook of a strategy.
 
-`errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
+`errors.with_kubernetes_path` records Kubernetes' field path for an error, which REST clients get. Our own
+path leads to the offending value, so that the command line can show its line in a manifest.
 """
 
 from collections.abc import Sequence
@@ -95,9 +96,10 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
         set_pod_spec_defaults(spec.template.spec)
 
     def is_new_generation(self, new: apps.Deployment, old: apps.Deployment) -> bool:
-        """Whether annotations have changed, which the controller must then copy to the ReplicaSet.
+        """Whether an update increments metadata.generation even if it changes only metadata.
 
-        The revision annotation is ignored, because the controller writes it itself.
+        A change of annotations does, because the controller must copy them to the ReplicaSet. The revision
+        annotation is ignored, because the controller writes it itself.
         """
         from orchestra.objects.workloads.revisions import REVISION
 

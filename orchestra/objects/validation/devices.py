@@ -5,8 +5,8 @@ Source: Kubernetes' pkg/apis/resource/validation.
 
 Each rule adds its findings to `errors`. `errors.check` runs a syntax check, which returns a message or None
 like the functions of `names`, and returns whether the value has passed. An error added to `errors.lenient`
-rejects only writes with strict validation, such as REST requests. Other writes succeed with a warning, so
-that manifests which older releases accepted keep working.
+rejects a write through the Kubernetes REST API. A write through Orchestra's own gRPC API succeeds with a
+warning, so that manifests which Orchestra 0.4.0 accepted keep working.
 """
 
 import re

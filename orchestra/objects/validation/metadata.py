@@ -3,9 +3,12 @@
 `orchestra.objects.generic.validation` checks the metadata of every object with it, and the validation of
 specific kinds calls it for selectors and templates. Source: Kubernetes' apimachinery/pkg/api/validation.
 
-`FieldErrors` collects the errors, each with a field path. A *lenient* error rejects only writes that ask for
-strict validation, as REST requests do; other writes get a warning. `with_kubernetes_*` gives the path or
-reason that Kubernetes reports for an error, where ours differs.
+`FieldErrors` collects the errors, each with a field path. A *lenient* error breaks a rule that Orchestra
+0.4.0 did not enforce. It rejects a write through the Kubernetes REST API, and any write of a custom resource.
+A write of a built-in kind through Orchestra's own gRPC API succeeds with a warning.
+
+Our paths lead to the offending value, so that the command line can show its line in a manifest. Where
+Kubernetes reports another path, `with_kubernetes_path` records that one for REST clients.
 
 A `Check`, such as each function in `names`, returns a description of the problem, or None for a valid text.
 `errors.check` records that problem, and `errors.check_required` also reports an empty text as missing.

@@ -1,7 +1,9 @@
 """Raft's transitions between follower, pre-candidate, candidate and leader, and the election timer.
 
 `core.py`, `election.py` and `membership.py` call these functions. `state.py` documents the fields that they
-reset. Sources: the Raft paper, §5.2 and figure 4; Ongaro's thesis, §9.6 (pre-vote).
+reset. `state.node` is this member's id, and NO_NODE (0) stands for no member.
+
+Sources: the Raft paper, §5.2 and figure 4; Ongaro's thesis, §9.6 (pre-vote).
 """
 
 from orchestra.store.raft.log import UNLIMITED_BYTES, size_of

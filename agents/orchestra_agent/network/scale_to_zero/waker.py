@@ -114,5 +114,6 @@ class ServiceWaker:
             self._unused_since.setdefault(service, self._now())
         else:
             self._unused_since.pop(service, None)
+        # `is_asleep` means that the Service can scale to zero, and has no ready endpoint.
         if not self._catalog.is_asleep(key):
             self._woken.pop(service, None)

@@ -68,6 +68,7 @@ def _named_rule(right: Attributes, field: str) -> AccessRule:
 
 def _review_access_rule(request: Any) -> Sequence[Attributes]:
     right = Attributes("create", "authorization.k8s.io", "subjectaccessreviews")
+    # `local` marks a LocalSubjectAccessReview, which is confined to the namespace of the reviewed action.
     if request.local:
         right = right._replace(resource="localsubjectaccessreviews", namespace=request.action.namespace)
     return (right,)
@@ -133,7 +134,8 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         # The Push calls deliver logs, exec streams and resource usage that a master has asked for. They must
         # present a random ID that was sent only to that node.
         **dict.fromkeys(("Session", "PushLog", "PushStream", "PushUsage"), requires_right(CONNECT_AGENT)),
-        # With these two, a node reports that its agent has died and that its pods still run.
+        # With these two, a node's container runtime reports that the agent has died and that the pods still
+        # run. Vouch returns at once, and Attend stays open while the pods run without an agent.
         **dict.fromkeys(("Vouch", "Attend"), _named_rule(CONNECT_AGENT, "node")),
         "FindImage": requires_right(CONNECT_AGENT),
     },
@@ -161,6 +163,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         **dict.fromkeys(
             ("Secure", "RotateAuthority", "RotateSecretKey", "Encrypt"), _admin_rule("update", "security")
         ),
+        # Returns the keys that are needed to restore backups.
         "ExportKeyring": _admin_rule("export", "keyrings"),
         "JoinMaster": _named_rule(JOIN_MASTER, "name"),
     },

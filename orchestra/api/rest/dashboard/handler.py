@@ -39,7 +39,7 @@ class Dashboard:
         self._gate = gate
 
     async def answer(self, request: HttpRequest) -> HttpResponse | None:
-        """Answers a request whose path begins with PREFIX."""
+        """Answers a request whose path begins with PREFIX. Returns None if the response was streamed."""
         relative_target = request.target.removeprefix(PREFIX)
         path = relative_target.partition("?")[0]
         if not path:

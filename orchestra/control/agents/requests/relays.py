@@ -69,7 +69,8 @@ class StreamRelay:
                     return
                 yield message
         except CallError:
-            # This master ended the agent's call: it is stopping, or has lost the leadership.
+            # A CallError means that a gRPC call has ended with an error status. Here this master has
+            # ended the agent's call, because it is stopping or has lost the leadership.
             pass
         raise Unavailable(f'the agent of node "{self.node}" was lost while it sent {self._description}')
 

@@ -123,6 +123,7 @@ class AutoscalersReconciler:
         self, old: v2.HorizontalPodAutoscaler | None, new: v2.HorizontalPodAutoscaler | None
     ) -> None:
         if old is None or new is None or old.spec != new.spec:
+            # `latest` returns `new`, or `old` if the object was deleted.
             self.queue.add(key_of(latest(old, new)))
 
     def _pod_changed(self, key: Key, old: core.Pod | None, new: core.Pod | None) -> None:
@@ -259,7 +260,10 @@ class AutoscalersReconciler:
     async def _publish(
         self, autoscaler: v2.HorizontalPodAutoscaler, state: _AutoscalerState, report: AutoscalerReport
     ) -> None:
-        """Records new warnings, and writes the status if it has changed notably or the spec was edited."""
+        """Records new warnings, and writes the status if it has changed.
+
+        A change within the noise of measurements is written only if the spec was edited too.
+        """
         for warning in report.warnings:
             if without_numbers(warning) not in state.warned:
                 self._recorder.record(autoscaler, "Warning", *warning)

@@ -136,13 +136,15 @@ class DaemonSetReconciler:
         if node is None or not daemon.is_current(pod) or not daemon.may_start_on(node):
             return
         name = node.metadata.name
+        # A text that says why the pod has ended.
         cause = backoff.cause_of(pod, node)
         wall_ns = self._clock.wall_ns()
         now_ns = self._clock.monotonic_ns()
         is_early = backoff.has_ended_early(pod, node, wall_ns)
         if pod.status.phase == "Failed":
-            # The pod's age is subtracted from the wait. A young pod counts as age 0, because its creation
-            # time has only whole seconds, which is too coarse for the first short waits.
+            # The time that the pod has run is subtracted from the delay of its replacement. A young pod
+            # counts as age 0, because its creation time has only whole seconds, which is too coarse for the
+            # first short delays.
             age_ns = 0 if is_early else wall_ns - ns_of(pod.metadata.creationTimestamp)
             must_wait = rollout.count_failure(name, age_ns, cause, now_ns)
         else:

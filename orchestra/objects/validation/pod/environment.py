@@ -2,10 +2,11 @@
 
 Source: Kubernetes' ValidateEnv and ValidateEnvFrom.
 
-A *lenient* error rejects only a strict write, such as a REST request. Any other write succeeds with a
-warning, so that objects which Orchestra 0.4.0 accepted keep working.
-`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
-The checks in `names` return an error message, or None if the text is valid.
+A *lenient* error rejects a write through the Kubernetes REST API. A write through Orchestra's own gRPC API
+succeeds with a warning, so that manifests which Orchestra 0.4.0 accepted keep working.
+
+Where Kubernetes reports an error at another path than we do, `with_kubernetes_path` records that path for
+REST clients. The checks in `names` return an error message, or None if the text is valid.
 """
 
 from collections.abc import Mapping

@@ -49,7 +49,8 @@ HELD = "held"
 # The name of the frontend, and of its socket, to which the agent hands released requests.
 RELEASED = "released"
 # A released request needs no timeout here, because that of its original backend still applies. The
-# description makes these lines differ from those of an ordinary backend without a timeout.
+# description makes these lines differ from those of an ordinary backend without a timeout, so that the two
+# get different keys and separate spare backends (see MIN_SPARE_BACKENDS).
 _RELEASED_RULES: Final = f"  timeout server {LONGEST_TIMEOUT_MS}\n  description released\n"
 _USUAL_PORTS: Final = {"http": 80, "https": 443}
 _HOST: Final = re.compile(r"[-\w.:\[\]]{1,300}", re.ASCII)
@@ -133,9 +134,9 @@ def redirect_backend(rule: routes.Rule, front: routes.Front) -> BackendSpec:
     host = (
         _checked_host(redirect.host) if redirect.host else escape_word("%[req.fhdr(host),regsub(:[0-9]*$,)]")
     )
-    # Each candidate port for the Location header, with its condition. A node may serve a port on a
-    # substitute, such as 443 on 8443, and `moved_ports` maps the first to the second. A client that came by a
-    # substitute port is then sent to the substitute of the target port.
+    # Each candidate port for the Location header, with its condition. A node that cannot listen on a port may
+    # serve it on a substitute, such as 443 on 8443, and `moved_ports` maps the first to the second. A client
+    # that came by a substitute port is then sent to the substitute of the target port.
     ports = [(port, "")]
     if port in front.moved_ports and not (redirect.host and (redirect.scheme or redirect.port)):
         ports.insert(

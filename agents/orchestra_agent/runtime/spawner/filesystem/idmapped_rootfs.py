@@ -33,8 +33,8 @@ def build(
     user. Files that this process creates from now on belong to that user. `node` and `pod` are the parts of
     the root that all containers of the node and of the pod share.
     """
-    # The layers that come from no image: the mount points that an image may lack, the /proc, /sys and /dev
-    # of an empty root, and the layer that hides the node's /tmp, /run and data directory.
+    # The layers that come from no image: one with the mount points that an image may lack, one with only
+    # /proc, /sys and /dev, and one that hides the node's /tmp, /run and data directory.
     builtin_layers = (node.mount_points_layer, node.image_layer, f"{node.directory}/node")
     # `config["layers"]` has the directories of the image's layers.
     layers = {*config["layers"], *builtin_layers}

@@ -76,10 +76,10 @@ def requested(config: ProcessConfig) -> list[MountSpec]:
     mounts = []
     for row in config["mounts"]:
         mount = MountSpec(*row)
-        # `base` says what the container's root file system is made of.
+        # `base` says what the container's root file system is made of, such as an image or the node's files.
         mount.in_image = config["base"] == "image"
         if mount.kind == "node":
-            # A hostPath. The value is the agent's directory in /proc, or "" unless it is root on the host.
+            # A hostPath. `agent` is the agent's directory in /proc, or "" if the agent is not the real root.
             mount.source_proc = config["agent"]
         elif mount.is_bidirectional and mount.kind in _SHARED_IN_POD:
             # The spawner's directory in /proc, which `share_volumes` has recorded.
