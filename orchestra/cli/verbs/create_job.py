@@ -2,7 +2,8 @@
 
 Unlike with kubectl, --image is optional: without an image, the command runs from the node's own file system.
 `create.py` registers the commands. The module `generated` has helpers for commands that build an object from
-flags. The flag MANAGED_FIELDS is --show-managed-fields.
+flags. The flag MANAGED_FIELDS is --show-managed-fields. With `takes_command`, the words after `--` are the
+container's command, and the `Session` (one run of the CLI) has them in `trailing_arguments`.
 """
 
 from orchestra.base.errors import UsageError
@@ -42,8 +43,8 @@ async def _job_from_cron_job(session: Session, name: str, source: str) -> batch.
 
 
 async def _create_job(session: Session) -> int:
-    # This sends the writes and prints their results. It honors --dry-run, and `finish` prints the objects if
-    # --output asks for them.
+    # A ChangePrinter sends the writes and prints their results. It honors --dry-run, and its `finish` prints
+    # the objects if --output asks for them.
     changes = ChangePrinter(session)
     name = generated.one_name(session.arguments, "job")
     if source := getattr(session.options, "from"):

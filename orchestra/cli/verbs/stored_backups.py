@@ -5,7 +5,8 @@ folder in an S3-compatible bucket. A `BackupDestination` is an opened location. 
 the time when it was taken and a "series" ID, which tells the backups of different clusters apart, and ends
 with SUFFIX. `backups_among` takes the sizes of files by their names, and returns the backups, oldest first.
 
-A `Session` has one command's arguments, its parsed flags (`options`) and its output.
+A `Session` has one command's arguments, its parsed flags (`options`) and its output. `location_of` parses the
+text of a location, and takes the settings for S3 from those flags.
 """
 
 import contextlib
@@ -56,7 +57,7 @@ async def local_backup(
     """Yields the path of a local file with the backup that `text`, or else the command's argument, names.
 
     A backup in S3 is downloaded, and deleted again after the block. A folder stands for its newest backup,
-    unless `must_be_named` forbids that.
+    unless `must_be_named` forbids that because several masters have to restore the very same backup.
     """
     if not text and len(session.arguments) != 1:
         raise UsageError("exactly one FILE is required, or a folder of scheduled backups")

@@ -11,6 +11,8 @@ is a PersistentVolumeClaim. The cache has these parts:
 - `view` is the model of nodes and pods, and `cycle` the algorithm that chooses a node in it.
 - `dirty` has the objects with changes to apply, as (numeric id of the kind, namespace, name).
 - `reserved` has the pods that the view has on a node, but that the informer still shows as unbound.
+- `uids` has each pod's uid by its key, and `previous_nodes` the node on which a pod was reserved before its
+  current attempt.
 - `assumed` has the pods whose binding is being written, or has not reached the informer yet.
 - `preparing` has the pods that cannot be bound yet, and for which `Binder.prepare` is making other writes: it
   evicts their victims, requests their volumes, or reports them as unschedulable.
@@ -87,6 +89,8 @@ class _Attempt(NamedTuple):
     # The node on which the pod is now reserved, or None.
     node: str | None
     # The constraints of the pod's claims. If no node fits without preemption, `needs.obstacle` says why.
+    # `needs.unbound` has the claims that get their volumes only once a node is chosen, and `needs.refused`
+    # the space that the claims would need on each disk that has too little.
     needs: VolumeNeeds
     # The victims that have to leave `node` first, or None.
     preemption: Preemption | None
@@ -150,7 +154,10 @@ class Scheduler:
         self._reset()
 
     def why_unplaced(self, pods: Sequence[core.Pod], node: core.Node, present: Sequence[core.Pod]) -> str:
-        """Returns why `pods` could not move to a node that has the pods `present`, or "" if they could."""
+        """Returns why `pods` could not move to a node that has the pods `present`, or "" if they could.
+
+        The controller that moves volumes between nodes asks this about the pods that use a volume.
+        """
         return why_unplaced(pods, node, present, self.selections, self._cache.cycle)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:

@@ -161,6 +161,7 @@ def settings_of(role: str, host: InventoryHost, address: str) -> Settings:
     if role == AGENT:
         # Without a fixed address, the agent detects its machine's address, and follows changes of it.
         # `agent_flags` has the inventory's settings, without the node labels that a node may not set itself.
+        # `launch.py` puts those labels on the Node with an administrator's rights.
         return {**common, **({"address": host.address} if host.address else {}), **agent_flags(host)}
     wildcard_address = "::" if ":" in address else "0.0.0.0"
     return {

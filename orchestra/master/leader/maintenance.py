@@ -49,7 +49,8 @@ def start_maintenance(
     def send_reboot(node: str, reboot: Reboot) -> None:
         """Tells a node's agent to carry out a reboot. `reboot` is its record, from the Node's annotation."""
         session = plane.hub.session(node)
-        # A session is `synced` once the agent has applied its initial snapshot of the cluster's state.
+        # A session is `synced` once the agent has applied its initial snapshot of the cluster's state. Until
+        # then nothing is sent, which is harmless because the reboot controller repeats the request.
         if session is not None and session.synced:
             session.outbox.send(
                 agent.MasterMessage(reboot=agent.Reboot(id=reboot.id, boot_id=reboot.boot_id))

@@ -35,6 +35,7 @@ ENDED: Final = (DONE, FAILED, CANCELLED)
 class Reboot:
     """The record of one reboot of a node. The field names are the keys of the annotation's JSON."""
 
+    # Identifies this reboot, so that the node's agent acts only once on a repeated request to reboot.
     id: str
     stage: str = WAITING
     # When the present stage began, in seconds since the epoch.

@@ -47,7 +47,8 @@ class Pruner:
                 continue
             child = properties.get(key, map_values)
             if child is None:
-                # `additionalProperties` is a boolean here. Even with false, pruning keeps the key.
+                # `allows_additional` is the value of a boolean `additionalProperties`, or None without that
+                # keyword. Even with false, pruning keeps the key, and leaves its rejection to validation.
                 if node.allows_additional is not None:
                     child = _EMPTY_SCHEMA
                 elif keep_unknown:
@@ -115,7 +116,8 @@ class Pruner:
         if self._is_reporting:
             self.problems.append(FieldProblem(path_steps(link), message, reason))
         elif not self._quiet and reason != UNKNOWN:
-            # The list is full. Unknown fields may be only warnings, so an error replaces the last entry.
+            # The list is full. An unknown field may cause only a warning, but a malformed one must fail the
+            # write, so it replaces the last entry.
             self.problems[-1] = FieldProblem(path_steps(link), message, reason)
 
     def _report_unknown(self, node: SchemaNode, key: str, link: PathLink) -> None:

@@ -41,7 +41,8 @@ class CustomSchema:
     rules may restrict apiVersion, kind, metadata.name and metadata.generateName.
 
     `Pruner`, `Validator` and `RuleRunner` take the path of a value as (the parent's path, the last key), and
-    None for the root. ABSENT stands for a missing old value.
+    None for the root. ABSENT stands for a missing old value. A `quiet` Pruner collects no problems, and
+    `is_resource` makes it leave apiVersion, kind and metadata alone.
     """
 
     __slots__ = ("_state",)

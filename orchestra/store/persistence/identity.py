@@ -25,7 +25,8 @@ class MemberIdentity:
     member_id: str
     name: str
     # The position in the group's Raft log after which this member's own log first began. Its index is 0
-    # unless the member was restored from a backup. The caller encodes it.
+    # unless the member was restored from a backup, and such a member cannot start without a snapshot. The
+    # caller encodes the position.
     beginning: bytes = b""
 
     def header(self, magic: bytes, first_index: int) -> FileHeader:

@@ -6,7 +6,8 @@ is committed. A change of only the learners or of the context (the members' name
 commit, and `output.py` finishes it.
 
 A "node" is the id of a member, `state.node` is this member's own id, and NO_NODE stands for an unknown
-leader. Time is counted in ticks of Raft's timer, and `election_ticks` is the election timeout.
+leader. Time is counted in ticks of Raft's timer, and `election_ticks` is the election timeout. `state.outbox`
+has the messages that are to be sent.
 
 `log.configuration` is the newest configuration in the log, and `log.configuration_index` the index of its
 entry, which is committed if `log.commit` has reached it. Its `all_voters` are those of both C_old and C_new.
@@ -65,6 +66,7 @@ def _append_configuration(state: RaftState, configuration: Configuration) -> int
         state.removed_followers[node] = state.now_tick
     for node in sorted(configuration.all_members & state.removed_followers.keys()):
         del state.removed_followers[node]
+    # Keep a `progress` for each other member, and for the removed ones. A new member is first sent `index`.
     update_followers(state, index)
     return index
 

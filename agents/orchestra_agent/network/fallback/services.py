@@ -1,9 +1,9 @@
 """Serves each Service at a loopback address through the userspace proxy, where cluster IPs do not work.
 
 `loader.py` starts this on a node without a pod network, and on a node whose agent does not run as root. The
-pod network of such an agent is *hidden* in a separate network namespace (`netns.pod_network`), whose
-`internal_ranges` are the pod CIDRs, and are otherwise empty. The module computes the proxy's routes, provides
-the names for pods' /etc/hosts, and records Events that tell users the addresses.
+pod network of such an agent is *hidden* in a separate network namespace (`netns.pod_network`). Its
+`internal_ranges` are the hidden pod CIDRs, and are empty if nothing is hidden. The module computes the
+proxy's routes, provides the names for pods' /etc/hosts, and records Events that tell users the addresses.
 
 A *place* (`ProxyPort`) is a (port, protocol, host) to listen at, and a *route* is a place with its endpoints.
 A Service's *plan* (`addresses.py`) lists the places that are advertised to clients, those at which the proxy

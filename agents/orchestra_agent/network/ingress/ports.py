@@ -2,7 +2,8 @@
 
 A front is one port that Ingresses or a Gateway need (`Front` in `routes_v1.proto`). A front with a
 `target_port` is behind a Gateway's Service, and must listen on exactly that port. Any other front prefers its
-own port, and moves to a substitute, such as 8080 for 80, if waiting for its own would not help.
+own port. It moves to a substitute, such as 8080 for 80, if the agent may not bind that port or another front
+has it. If a pod or another program has the port, the front waits for it, except in a local cluster.
 `listening.py` calls this module, in the node's daemon (the agent). An `Address` is a pair (host, port).
 
 The nodes of a local cluster (`orchestra up`) share a machine, each on its own loopback address, but browsers

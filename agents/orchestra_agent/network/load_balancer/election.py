@@ -68,7 +68,8 @@ class ElectionOutput:
     advertisement: Advertisement | None = None
     # The addresses to announce to the neighbours with ARP or NDP.
     announce: Blocks = field(default_factory=dict)
-    # Whether a holder seems to be dead or deaf, so that its node's pods may be unreachable too.
+    # Whether a holder seems to be dead or deaf, so that its node's pods may be unreachable too. The agent
+    # then checks at once which other nodes it can still reach.
     alarm: bool = False
 
 

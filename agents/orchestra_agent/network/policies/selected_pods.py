@@ -40,7 +40,8 @@ class SelectedPods:
         # The version of the catalog against which the entries were last matched.
         self._version = catalog.version
         # The cached value for the desired state's `ranges`: the ipBlocks of each rule as text, mapped to the
-        # namespace of a policy that has them. None after a change of policies.
+        # namespace of a policy that has them. If the table cannot hold all ranges, it leaves out those of the
+        # namespace that has the most. None after a change of policies.
         self._ranges: dict[str, str] | None = None
 
     def set_pod(self, pod: core.Pod, number: int | None) -> bool:

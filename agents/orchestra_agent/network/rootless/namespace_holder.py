@@ -1,8 +1,9 @@
 """The helper process `orchestra-net`, which holds the namespaces of a non-root user's pod network.
 
 The user's agents of one cluster share a user namespace and a network namespace. The first agent starts this
-program from `setup.py`. It keeps slirp4netns (the "uplink") running, which connects the network namespace to
-the machine's network, and it sends the file descriptors of both namespaces to each agent that connects.
+program from this package's `setup.py`. The program keeps slirp4netns (the "uplink") running, which connects
+the network namespace to the machine's network, and it sends the file descriptors of both namespaces to each
+agent that connects.
 
 It exits when the last connection is closed. Each agent's spawner, the process that is the parent of its
 containers and that outlives the agent, inherits that connection. So pods keep their network while agents

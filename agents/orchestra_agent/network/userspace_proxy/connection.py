@@ -306,6 +306,7 @@ class ProxiedConnection:
         if side is self.client:
             if self._task is not None:
                 self._task.cancel()
+                # These two values tell whether the Service is idle, and so may be scaled to zero.
                 self._balancer.open_connections -= 1
                 self._balancer.used_at = asyncio.get_running_loop().time()
             self._proxy.dismiss(self)

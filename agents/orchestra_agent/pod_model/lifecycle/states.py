@@ -230,7 +230,8 @@ class PodState:
         self.pod_limits: tuple[int, int, int] | None = None
         # The pod's IP addresses. Empty if it shares the node's network.
         self.addresses: tuple[str, ...] = ()
-        # Whether a NetworkPolicy selected the pod when it was admitted.
+        # Whether a NetworkPolicy selected the pod when it was admitted. Such a pod needs a network namespace
+        # of its own, in which the policy can be enforced.
         self.selected_by_policy = False
 
     @property

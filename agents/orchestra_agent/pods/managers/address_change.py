@@ -107,6 +107,7 @@ class AddressChangeHandler:
             for container_state in worker.state.containers
             if container_state.is_active and container_state.plan.restart_policy == "Always"
         }
+        # Each worker then points its probes at the pod's current address, and reports the pod's status.
         for worker in self._registry:
             await self._registry.tell(worker, AddressChanged())
         self._wake.set()

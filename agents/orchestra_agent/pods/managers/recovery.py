@@ -44,6 +44,7 @@ async def recover_pods(recovered: RecoveredState, context: WorkerContext, regist
         restored_uids.add(uid)
         needs_sandbox = machine.state.stage not in (Stage.OPENING, Stage.CLOSING, Stage.CLOSED)
         if needs_sandbox and uid not in recovered.sandboxes:
+            # The node has rebooted or the runtime has died, so the pod's containers are recorded as ended.
             machine.mark_containers_lost(context.clock.wall_ns())
         missed = list(_missed_events(uid, machine, recovered, context.clock.wall_ns()))
         worker = registry.add(new_worker(pod, context, machine, ports))
@@ -95,6 +96,7 @@ def _missed_events(
         elif name in recovered.running:
             if container.phase is Phase.STARTING:
                 running = recovered.running[name]
+                # `user` has the uid and the group ids with which the container has started.
                 yield events.Started(container.plan.name, container.run, running.started_ns, running.user)
         elif container.phase is Phase.STARTING:
             # The agent died before it requested the start, or before it learned that the start had failed.
@@ -113,5 +115,6 @@ def _missed_events(
         # Going back one stage makes the machine close the sandbox again, which is harmless if it is closed.
         machine.state.stage = Stage.STOPPING
     elif machine.state.stage is Stage.CLOSED and machine.state.deleted:
-        # The pod does not wait for a master to confirm that it gets no more traffic.
+        # The pod has ended and was deleted, but was not removed yet. Repeating the deletion makes the machine
+        # remove it. `skip_drain` means not to wait until nodes have stopped routing traffic to the pod.
         yield events.PodDeleted(grace_ns=0, skip_drain=True)

@@ -57,7 +57,8 @@ async def resolve_endpoints(
         # kube-apiserver calls the cluster IP, which falls back on terminating pods that still serve.
         # `is_last_resort` selects those.
         endpoints = ready_endpoints(service, slices.items, ports[0].name, is_usable=is_last_resort)
-    # While the pods sleep or are waking, new connections are held until there is an endpoint.
+    # `are_connections_held` is true while the pods sleep or are waking. Having no endpoint is then no error,
+    # because the caller can have the pods started and resolve the server again.
     if not endpoints and not are_connections_held(slices.items):
         raise RemoteError(FailureCause.NO_ENDPOINTS, f'no endpoints available for service "{name}"')
     return endpoints, service_may_sleep(slices.items)

@@ -127,13 +127,15 @@ class OpenApi:
             case ["apis", group, version]:
                 service = await aggregator.find(group, version)
                 if service is not None:
-                    # The last argument answers instead if this is the metrics server and it is unreachable.
+                    # Orchestra also implements the metrics API itself. So if the APIService is that of a
+                    # metrics server which is unreachable, the last argument answers instead.
                     return await aggregator.forward(call, service, partial(self._answer_local_v3, root))
         return await self._answer_local_v3(root, call)
 
     async def _aggregated_documents(self) -> Sequence[ApiServiceDocuments]:
         aggregator = self._routes.aggregator
         fetched = list(aggregator.documents(await aggregator.services()).values())
+        # Wait, for a limited time, until the OpenAPI documents of new APIServices have been fetched.
         await wait_for_first_fetch(fetched, for_openapi=True)
         return fetched
 

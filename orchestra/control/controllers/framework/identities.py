@@ -2,8 +2,9 @@
 
 Each controller has the same user as its counterpart in Kubernetes, so that webhooks and policies that exempt
 such users keep working. An `Author` is such a user with its groups. `controller_author` returns the one for a
-ServiceAccount in kube-system. API_SERVER is `system:apiserver`, and EXEMPT is the same user, but bypasses
-webhooks. The code that runs the controllers calls `author_of`.
+ServiceAccount in kube-system. CONTROLLER_MANAGER is `system:kube-controller-manager`. API_SERVER is
+`system:apiserver`, and EXEMPT is the same user, but bypasses webhooks. The code that runs the controllers
+calls `author_of`.
 """
 
 from collections.abc import Mapping

@@ -124,6 +124,7 @@ class EndpointSlicesReconciler:
     def __init__(
         self, context: ControllerContext, scale_to_zero_index: ScaleToZeroIndex, cut_off_nodes: CutOffNodes
     ) -> None:
+        # `rng` is the source of the random jitter in the queue's retry delays.
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._now_ns = context.clock.monotonic_ns
         # Makes this controller's writes, and can wait until the informers' caches show them.

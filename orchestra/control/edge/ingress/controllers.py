@@ -35,6 +35,7 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
     with ExitStack() as subscriptions:
         for unsubscribe in (*fronts.subscribe(), *status.subscribe(), *routing.subscribe()):
             subscriptions.callback(unsubscribe)
+        # A Supervisor runs named tasks, and restarts a crashed one after a delay with jitter from `rng`.
         async with Supervisor("ingress", rng=context.objects.rng) as tasks:
             # There are two workers, so that the translation of a large Ingress does not delay small ones.
             tasks.start("routing", Controller("ingress", routing, workers=2).run)
@@ -48,4 +49,5 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
             tasks.start("new", status.queue_new_when_applied)
             # Queues the Ingresses whose status is outdated because the addresses have changed.
             tasks.start("sweep", status.sweep)
+            # All these tasks are restarted after a crash, so this wait ends only when `run` is cancelled.
             await tasks.wait_for_failure()

@@ -1,6 +1,7 @@
 """Stores the "marks" of the dashboard's history: records of Events, changes, rollouts and failovers.
 
-A failover is the loss or return of a node, or a change of the leader (the master that runs the controllers).
+A change is a client's creation, update or deletion of an object. A failover is the loss or return of a node,
+or a change of the leader (the master that runs the controllers). Times are seconds since the Unix epoch.
 
 Marks are kept in memory, in several "rings": buffers of a fixed size that drop their oldest marks. Each
 category of marks has its own ring, so that a flood in one category does not push out the others. It does no

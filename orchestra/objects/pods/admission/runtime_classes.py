@@ -21,7 +21,10 @@ _SANDBOX_MARKERS = ("firecracker", "gvisor", "kata", "krun", "runsc")
 
 
 def handler_warning(handler: str) -> str:
-    """Returns the warning for a RuntimeClass with this handler, or "" if nodes provide what it stands for."""
+    """Returns the warning for a RuntimeClass with this handler, or "" if nodes provide what it stands for.
+
+    A client gets the warning when it writes such a class, or creates a pod that names it.
+    """
     if handler in _SUPPORTED_HANDLERS:
         return ""
     consequence = "are refused" if _is_sandbox(handler) else "run like any others"

@@ -3,8 +3,8 @@
 Source: Kubernetes' ValidateSecurityContext and ValidatePodSecurityContext.
 
 `FieldErrors` collects the violations. One that is added through `errors.lenient` breaks a rule that earlier
-releases of Orchestra did not enforce. It rejects only writes that ask for Kubernetes' exact validation, such
-as REST requests; other writes get a warning.
+releases of Orchestra did not enforce. It rejects a write through Kubernetes' REST API. A write through
+Orchestra's own gRPC API succeeds with a warning, so that existing manifests keep working.
 """
 
 from orchestra.objects import names

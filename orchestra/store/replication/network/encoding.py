@@ -6,10 +6,13 @@ Raft's own messages to `orchestra.store.raft.encoding`. The member ids of the se
 `raft_v1.proto`, which cannot change.
 
 - `Propose` forwards a follower's writes ("commands") to the Raft leader. Each has a sequence number, by which
-  the leader detects duplicates. The `incarnation` identifies one run of the sender's process.
-- `ProposeRefused` says that the leader has not appended these commands, because it is busy.
+  the leader detects duplicates. The sender will never resend one below `lowest_pending_sequence`, so the
+  leader can forget those. The `incarnation` identifies one run of the sender's process.
+- `ProposeRefused` says that the leader has not appended these commands, and that the sender should resend
+  them shortly. The only reason at present is that the leader is busy, so `busy` is always true.
 - `LeaderRequest` and `LeaderResponse` carry what only the leader can answer, such as a lease renewal.
 - `LatencyProbe` and `LatencyEcho` measure round-trip times, to find the member that is best placed to lead.
+  `sent_us` is when the probe was sent, in microseconds of the probing member's monotonic clock.
   `latency_us` is the sender's round-trip time to the nearest majority. `slow_write_ms` is the duration of
   its slowest recent write of the log if its disk is slow, and otherwise 0.
 - `Busy` says that the sender is alive, but too overloaded to send heartbeats.

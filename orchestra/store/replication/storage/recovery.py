@@ -39,9 +39,11 @@ def restore_core(directory: DataDirectory, settings: MemberSettings, rng: random
     return RaftCore(
         RaftSettings(
             own_id,
+            # The election timeout and the heartbeat interval, in ticks of Raft's timer.
             election_ticks=settings.election_ticks,
             heartbeat_ticks=settings.heartbeat_ticks,
             apply_bytes_max=APPLY_BYTES_MAX,
+            # The limits on the size of one AppendEntries request, and on the unanswered ones per follower.
             append_bytes_max=settings.append_bytes_max,
             inflight_max=settings.inflight_max,
         ),

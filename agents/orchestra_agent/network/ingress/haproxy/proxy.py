@@ -164,7 +164,8 @@ class HAProxyController:
         """
         while True:
             plan = await asyncio.to_thread(self._planner.plan, desired, self._rejected)
-            # The keys of MIN_SPARE_BACKENDS are Orchestra's own, fixed snippets, which need no check.
+            # A configuration has unused backends, which new routes can take without a reload. The keys of
+            # MIN_SPARE_BACKENDS are their snippets, which are Orchestra's own and need no check.
             snippets = plan.snippets - self._accepted - MIN_SPARE_BACKENDS.keys()
             pems = [
                 pem for pem in plan.pems.values() if check_certificates and pem.digest not in self._accepted

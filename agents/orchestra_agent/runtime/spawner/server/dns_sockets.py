@@ -1,7 +1,10 @@
 """The sockets of the node's DNS server, which runs in the agent.
 
 The spawner (the parent process of all containers) outlives the agent. It keeps the sockets open, so that
-queries wait in them while the agent restarts.
+queries wait in them while the agent restarts, and gives each agent duplicates of their descriptors.
+
+The sockets do not use port 53, so that another resolver on the machine can. The agent's nftables rules
+redirect the pods' queries to them.
 """
 
 from __future__ import annotations

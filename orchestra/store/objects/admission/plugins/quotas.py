@@ -3,7 +3,7 @@
 `LimitRanger` is an ordinary admission plugin. `Quotas` is called by `writes/commit.py`: a write adds its
 usage to each quota's status in its own transaction (as a "reservation"), which fails if a quota has changed
 since it was read. `run_pure_for_kind` calls a function that has no side effects, in a thread if its second
-argument is true. Built-in kinds and custom kinds have separate queues for that.
+argument is true. Built-in kinds have their own queue for that, so that they never wait for slow custom kinds.
 
 A write first assumes that its namespace has no quota, and its transaction checks that. Only after that check
 has failed are the namespace's quotas read. So writes in a namespace without quotas need no extra read.
@@ -112,7 +112,10 @@ class Quotas:
         )
 
     def expect_quota(self, namespace: str) -> None:
-        """Notes that the namespace may have a quota, so that the next write in it reads its quotas."""
+        """Notes that the namespace may have a quota, so that the next write in it reads its quotas.
+
+        `writes/commit.py` calls this when a transaction has failed because of a quota, and then retries.
+        """
         if namespace not in self._locks:
             if len(self._locks) >= QUOTA_NAMESPACES_MAX:
                 del self._locks[next(iter(self._locks))]

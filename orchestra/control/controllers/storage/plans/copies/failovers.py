@@ -69,6 +69,7 @@ def plan(observed: VolumeObserved) -> CopyStep:
     # An unfinished task ends in the same write that begins the failover, so that the hold is never lifted.
     ended = tasks.give_up(observed, f'node "{observed.node}" is lost') if copies.task else Write(copies)
     when = format_seconds(copies.replica.time)
+    # The arguments are the task's id, for which the resourceVersion serves, its type, and the new node.
     task = Task(observed.volume.metadata.resourceVersion, record.FAILOVER, node, summary=f"as of {when}")
     loss = (
         "has all that was written"
