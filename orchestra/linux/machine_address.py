@@ -109,6 +109,10 @@ class LocalVirtualIp:
             sender.sendto(frame.payload, (link.name, frame.ether_type, 0, 0, frame.destination_mac))
 
     def remove(self) -> None:
-        """Removes the address from the machine, but only if `assign` has added it."""
+        """Removes the address from the machine, if it has the properties that `assign` gives it.
+
+        Those are a /32 or /128 prefix, the flag "deprecated", and a limited lifetime. So an ordinary address
+        of the machine stays, whereas one that an earlier master process has assigned is removed.
+        """
         with Rtnetlink() as kernel:
             kernel.delete_virtual_ip(self.ip)

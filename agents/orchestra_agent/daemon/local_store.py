@@ -3,8 +3,8 @@
 A node that boots without a master starts from this copy; `persistence.py` restores it and keeps it current.
 To limit the wear of SD cards, a file is written only when its content has changed, and fields that change
 often, such as readiness, are left out. Writes are atomic. The folder has mode 0700, because it contains
-Secrets. These are also encrypted, with a key that is kept elsewhere in the agent's data directory, which is
-the folder's parent.
+Secrets. The Secrets are encrypted too, with a key that is kept elsewhere in the agent's data directory, which
+is the folder's parent.
 
 Each pod has its own file. Most other files hold a dump of one component of the agent, in the format in which
 the master sends objects: a serialized `Orders` message.
@@ -252,8 +252,8 @@ class NodeStateStore:
         self._queue(_INGRESS, dump)
 
     def _queue(self, name: str, content: "bytes | Callable[[], bytes] | None") -> None:
-        # Skip a write that would change nothing. During a write that cannot be known, because `_written` may
-        # be older than the file.
+        # Skip a change that would leave the file as it is. While `flush` is writing, nothing is skipped,
+        # because `_written` may then be older than the file.
         if not self._writing.locked() and content == self._written.get(name):
             self._changed.pop(name, None)
             return

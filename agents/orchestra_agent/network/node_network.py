@@ -2,9 +2,9 @@
 
 A node is in one of two modes. With a pod network, each pod has addresses of its own, and nftables serves
 Services. Without a pod network, pods share the node's network, and a userspace proxy in the agent serves
-Services together with the fallback, which gives each Service a loopback address. A rootless agent (one that
-is not root) combines both: its pod network is in a separate network namespace, and the proxy serves the
-machine.
+Services. A component called the fallback then gives each Service a loopback address. A rootless agent (one
+that is not root) combines both: its pod network is in a separate network namespace, and the proxy and the
+fallback serve Services in the machine's own network namespace.
 
 The layout is the node's address ranges and device names, and is None without a pod network. Its `families`
 have the ranges of each IP family. It follows from the topology: the address ranges of the cluster and of all
@@ -257,7 +257,8 @@ class NodeNetwork:
                 "host": self._routes.serve_host,
                 "firewall": partial(self.firewall.run, self._layout_lock),
                 "shadowed-ports": self._shadowed_ports.run,
-                # Keeps hostPorts from capturing a loopback address at which a program uses the same port.
+                # If a program of the machine listens at a loopback address, on a port that is also a pod's
+                # hostPort, this keeps nftables from redirecting the program's clients to the pod.
                 "loopback": self.pods.loopback.run,
             }
         for name, run in tasks.items():
@@ -282,8 +283,8 @@ class NodeNetwork:
 
         Returns a task that ends when the changes are in effect, or None if they already are.
         """
-        # The proxy returns a task that ends when the endpoints that it has removed have answered their
-        # connections, or None.
+        # The proxy returns None, or a task that ends when the endpoints that it has removed have sent a first
+        # byte on each of their open connections, or after a second.
         proxy_drained = await self._proxy.sync()
         if self.pods.layout is None:
             return proxy_drained
@@ -321,8 +322,8 @@ class NodeNetwork:
             return
         async with self._layout_lock:
             before = self.pods.layout
-            self.pods.domain = self.topology.cluster.domain or self.pods.domain
             # The cluster's DNS domain, such as cluster.local.
+            self.pods.domain = self.topology.cluster.domain or self.pods.domain
             layout = await self._establish_layout(before)
             # NetworkPolicies are enforced for this layout from now on. With None, they are not enforced.
             await self.policies.use(layout)

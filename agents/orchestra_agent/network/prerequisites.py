@@ -53,7 +53,8 @@ def check_address(layout: NetworkLayout) -> str:
     if layout.address.version == 6:
         return "an ordinary user's pod network needs a node with an IPv4 address"
     # A namespace that was created for a cluster on loopback has no VXLAN tunnel to other machines, and so no
-    # source address for one. With --stop-pods, the agent stops its pods when it exits.
+    # source address for one. A restarted agent returns to that namespace as long as its pods run there. With
+    # --stop-pods, it stops them when it exits, so that its next run can use a namespace with a tunnel.
     if not layout.address.is_loopback and netns.pod_network.tunnel_source is None:
         return "the node's address is no longer on loopback: run the agent once with --stop-pods"
     return ""

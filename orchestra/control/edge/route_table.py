@@ -5,7 +5,7 @@ their objects' rules ("routes") into the table. The class `Edge` in `context.py`
 changes out and sends them to the nodes' proxies. The terms are those of `routes_v1.proto`:
 
 - A source is an object that defines routes. Its name is KIND/NAMESPACE/NAME.
-- A front is a port on which the proxies listen.
+- A front is a port on which the proxies listen, either at the nodes' addresses or at a Gateway's own address.
 - A host is the list of rules for one host name at one front. Several sources may contribute to it.
 - A piece is the unit in which the table is sent: one front, one host or one certificate.
 

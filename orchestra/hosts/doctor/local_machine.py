@@ -72,13 +72,13 @@ def rootless_findings(purpose: MachinePurpose) -> list[Finding]:
     findings = []
     # Each reason has the form "PROBLEM: REMEDY", or is empty. "ids" are the user's subordinate uids and gids.
     why_no_ids = rootless.why_no_ids()
-    # These check what a rootless pod network needs (nft, slirp4netns, /dev/net/tun), and below, whether
-    # AppArmor restricts user namespaces.
+    # This checks what a rootless pod network needs: nft, slirp4netns and /dev/net/tun.
     why_no_network = rootless.why_no_network()
     if "install" in why_no_ids and "install" in why_no_network:
-        # The first remedy already names all the packages to install.
+        # The remedy in `why_no_ids` already names the network's missing packages too.
         why_no_network = ""
     for why, consequence in (
+        # This checks whether AppArmor restricts user namespaces.
         (rootless.why_no_namespaces(), "images are ignored"),
         (why_no_ids, "images cannot change their user"),
         (why_no_network if purpose.has_pod_network else "", "pods get no addresses of their own"),
@@ -95,7 +95,7 @@ def route_findings(facts: MachineFacts, purpose: MachinePurpose, *, has_routes: 
     `has_routes` says that the cluster is known to have routes. Without routes, nothing is checked.
     """
     # A user on a node may lack the credentials to ask the cluster whether it has routes. But an agent that
-    # has received routes stores them in the file kept/proxy.
+    # has received routes stores them in the file kept/proxy of its data directory.
     if AGENT not in purpose.roles or not (
         has_routes or os.path.exists(f"{purpose.data_dir(AGENT)}/kept/proxy")
     ):
@@ -163,7 +163,7 @@ def local_purpose() -> tuple[MachinePurpose, list[Finding]]:
         if role not in running:
             remedy = f"see why with `orchestra service logs {role}`, then `orchestra service start {role}`"
             found.append(Finding(f"the {role} is set up here but does not run", remedy, is_fatal=True))
-    # The ports of an installed role may be in use without being a problem. A configured agent counts even
-    # when it is stopped, because its VXLAN device stays and keeps the UDP port.
+    # `installed` has the roles whose ports may be in use without that being a problem: those that run, and a
+    # configured agent even when it is stopped, because its VXLAN device stays and keeps the UDP port.
     installed = running.keys() | (flags.keys() & {AGENT})
     return MachinePurpose(frozenset(flags), frozenset(installed), flags), found

@@ -121,7 +121,8 @@ class RegistryClient:
     ) -> tuple[str, Manifest]:
         """Returns the digest of a version, which may be that of an index, and the manifest for a platform.
 
-        `node` describes the node's Python and C library, on which an image without a base image depends.
+        `node` describes the node's Python and C library. They matter for an image that `orchestra push` has
+        built without a base image, because that runs on top of the node's own files.
         """
         digest, _, found = await self.manifest(repository, version)
         for _depth in range(_INDEX_DEPTH_MAX):
@@ -221,7 +222,7 @@ class RegistryClient:
                     # A server error ends the upload at the server, so the next attempt begins a new upload.
                     if error.status < 500:
                         raise
-                    # There is no pause if the status is not one to retry, or no attempts are left.
+                    # `pause_s` returns None if the status is not one to retry, or no attempts are left.
                     pause_s = retries.pause_s(error.status)
                     if not pause_s:
                         raise

@@ -34,7 +34,7 @@ class ParentProcess(Protocol):
     def startup_info(self) -> StartupInfo: ...
 
     def broadcast_state(self) -> None:
-        """Sends the master's current state to all children at once, ahead of the periodic update."""
+        """Sends the leader, the Raft members and the rest of `MasterState` to all children immediately."""
         ...
 
     async def wait_for_unused_term(self) -> LeaderTerm: ...
@@ -74,7 +74,7 @@ class ParentService(StoreService):
         self.live_addresses = parts.backend.live_addresses
         self.begin_upload = self._uploads.begin
         self.end_upload = self._uploads.end
-        # Appends a line to the audit log.
+        # Appends a line to the audit log. `gate`, which authenticates and authorizes API calls, has that log.
         self.add_audit_line = parts.backend.gate.audit.add_line
         # Sets whether this master's caches are still being filled. An election then prefers other masters.
         self.set_cold = parts.backend.set_cold
@@ -89,6 +89,8 @@ class ParentService(StoreService):
 
     async def wait_for_term(self) -> tuple[Sequence[Compare], bool]:
         """Waits until this master leads, in a term of leadership that no control plane has used yet.
+
+        The store thus rejects late writes of an earlier control plane, such as one whose process has crashed.
 
         Returns two things. The first is the comparisons that the child adds to each of its transactions, so
         that they fail once the term is over. The second is whether the term is the first after a graceful

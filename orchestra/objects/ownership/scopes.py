@@ -130,7 +130,8 @@ class WriteScope(NamedTuple):
         if not self.writes_metadata:
             fields = field_sets.outside(fields, _METADATA)
         if self.subresource in _STORED_FIELDS:
-            # kube-apiserver records every field that such a request changes, although it stores only these.
+            # kube-apiserver records every field that such a request changes, even those that it does not
+            # store. A write through the REST API does the same. One through gRPC owns only the stored fields.
             return (
                 fields
                 if self.writes_metadata

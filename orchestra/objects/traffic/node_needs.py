@@ -87,7 +87,10 @@ class NodePolicyTracker:
         return self._groups.owner_of(address)
 
     def updates_for(self, node: str) -> list[PolicyUpdate]:
-        """Returns a snapshot of a node's groups and then its policies. It is valid between two steps."""
+        """Returns the updates for all of a node's groups, and then for all of its policies.
+
+        It may be called while the generator of another method is paused.
+        """
         policies = [policy.update for policy in self._policies.values() if node in policy.nodes]
         return self._groups.updates_for(node) + policies
 

@@ -139,8 +139,8 @@ class Informer(ObjectCache[ObjectT_co]):
         # The futures of the calls to `wait_revision`, each with the revision that it waits for.
         self._waiters: dict[asyncio.Future[None], int] = {}
         self._watch: ObjectWatch[ObjectT_co] | None = None
-        # Holds back a burst of watch events, and keeps only each object's newest, until a limit is reached or
-        # `flush` is called. None unless `set_coalescing` has turned this on.
+        # Holds back a burst of watch events, and keeps only each object's newest, for a few seconds at most.
+        # `flush` releases them early. None unless `set_coalescing` has turned this on.
         self._coalescer: Coalescer | None = None
         # `of_metadata` lets the cache skip the index function for updates that leave the metadata unchanged.
         self.add_index(BY_OWNER, owner_uids, of_metadata=True)
@@ -326,7 +326,8 @@ class Informer(ObjectCache[ObjectT_co]):
         was_empty = not unlisted
         async for batch in watch:
             for event in batch.events:
-                # Yields to the event loop once the caches have used up their time in this iteration.
+                # All informers share a few milliseconds in each iteration of the event loop. If those are
+                # used up, this waits for a later iteration.
                 await yield_if_due(for_cache=True)
                 if (obj := self._decode_event(event)) is None:
                     # An unreadable object still exists, so its last good state stays cached. `name_only`

@@ -40,7 +40,7 @@ __all__ = [
     "with_revision",
 ]
 
-# The size of the cache, counted in encoded objects; decoded ones take about seven times as much memory.
+# The cache's limit, in bytes of the objects' encoded form. Decoded, they take about seven times as much.
 CACHE_BYTES = 2 << 20
 # The overhead of a cache entry in addition to its encoded size: dict entry, key tuple and message object.
 _ENTRY_BYTES = 400

@@ -21,7 +21,7 @@ def restart_election_timer(state: RaftState) -> None:
 
     After the connection from the leader broke, the next few elections are "fast elections" with a short
     timeout. The first may well fail, because votes are split or other members have not noticed the loss yet.
-    The random part of the timeout grows with each restart.
+    The random part of that short timeout grows with each call of this function, up to its normal size.
     """
     ticks = state.settings.election_ticks
     state.election_elapsed = 0

@@ -8,9 +8,9 @@ once it has received the complete initial snapshot of the node's objects.
 `master_session.py` reports the outcome of each attempt to the `on_*` methods, and takes the next address from
 `take_next_address`.
 
-In a small cluster only the leader accepts sessions, and the other masters redirect the agent to it. After
+In a small cluster the agent normally connects to the leader, to which the other masters redirect it. After
 losing a session, the agent retries the same master at once, because its process may only have restarted, and
-then tries the others. If the lost master still leads, one of the others relays the session to it.
+then tries the others. If the lost master still leads, the agent asks another one to relay the session to it.
 
 In a large cluster (above 100 nodes) every master accepts connections and relays their sessions to the leader.
 The agent chooses a master at random, and stays with it as long as it works. The leader announces this mode
@@ -64,15 +64,15 @@ class MasterChooser:
     """
 
     def __init__(self, configured: Sequence[str], rng: random.Random) -> None:
-        # The master that the agent lost last, or "" once a master has accepted the agent. The agent sends it
-        # along, so that other masters do not simply redirect it back there.
+        # The master that the agent lost last, or "" once a master has accepted the agent. In a small cluster
+        # it is sent in the session's gRPC metadata, so that other masters do not redirect the agent to it.
         self.lost_master = ""
         self._rng = rng
         # Both come from the last `Pace` that a leader sent.
         self.is_large_cluster = False
         self.keepalive = AGENT_KEEPALIVE
         # True until the agent has had a session or has chosen a master at random. It is sent in the Register
-        # message. In a large cluster, the answer is then a refusal that lists the masters to choose from.
+        # message. If it is True, a large cluster answers with a refusal that lists the masters to pick from.
         self.may_choose_master = True
         # Streams in a row that have ended on the same connection before their initial snapshot was complete.
         self._stream_failures = 0
@@ -100,7 +100,7 @@ class MasterChooser:
         self._may_be_slow = False
         # The addresses of all masters, as a master sent them last.
         self.announced: Sequence[str] = ()
-        # The addresses that could not be reached at the last attempt. Heartbeats report them.
+        # The addresses that could not be reached at the last attempt. The session's heartbeats list them.
         self.unreachable: set[str] = set()
         # The leader that the last session was relayed to, or "".
         self._relayed_to = ""
@@ -157,7 +157,10 @@ class MasterChooser:
         return 0 if synced else self._no_answer_backoff.next_ms()
 
     def on_switch(self, address: str, other: str) -> None:
-        """Records that the session moves from the master at `address` to `other`, which has answered."""
+        """Records that the session moves from the master at `address` to `other`, which has answered.
+
+        Either the first master has gone silent, or it was a relay and the leader can be reached again.
+        """
         self.lost_master = self._relayed_to or address
         self._may_be_slow = False
         self._last_connected = other

@@ -5,7 +5,8 @@ an API version, such as `apis/apps/v1`. A document is built at its first request
 its kinds change. The APIs of APIServices (aggregated APIs) are merged into the v2 document, and their v3
 documents are proxied. `add_openapi` in `__init__.py` loads this module with the first request.
 
-A `Resource` is a kind in one API version. Its attribute `stored` is the `Kind`, which all of the kind's
+A `RestRoute` is a resource or subresource in one API version, such as `pods/log` in `v1`. `Routes` looks them
+up. A `Resource` is a kind in one API version. Its attribute `stored` is the `Kind`, which all of the kind's
 versions share. `Members` are the (name, JSON) entries of `paths` or `definitions`, with a None wherever their
 encoding may pause. `Steps` is a generator that yields wherever other tasks may run, and returns its result.
 """
@@ -46,7 +47,9 @@ V2_PROTOBUF: Final = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf
 _V2_PROTOBUF_LEGACY: Final = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf"
 # The value of `wbits` that makes zlib use the gzip format.
 _GZIP: Final = 16 + zlib.MAX_WBITS
-# Other tasks run after this many pieces of a document, which take a few milliseconds.
+# The encoders yield a document in pieces: mostly one path or definition each, or b"" for a None in `Members`.
+# Other tasks may run after this many pieces, which take a few milliseconds. A piece that is longer than
+# _SLICE_BYTES counts as several.
 _PIECES_PER_STEP: Final = 8
 # The most compressed bytes to decompress at once, and the most plain bytes to compress at once.
 _CHUNK_BYTES: Final = 8 << 10

@@ -82,15 +82,16 @@ class WelcomeSender:
     def first_welcome(self, session: AgentSession, *, takes_receipt: bool) -> agent.MasterMessage:
         """Returns the Welcome that accepts an agent.
 
-        An agent that reconnects may send a *receipt* for the pods that it has (see `receipts.py`).
-        `takes_receipt` tells it that those pods are unchanged, so it need not report them.
+        An agent that reconnects may send a *receipt*: a digest of its pods' resource versions, which a leader
+        has given it earlier (see `receipts.py`). `takes_receipt` tells the agent that those pods are
+        unchanged, so it need not report them.
         """
         message = self._welcome(session, tuple(self._masters()), self._pace_for(session))
         welcome = message.welcome
         welcome.master = self._master
         welcome.lease_ms = self._lease_ms
-        # This master supports the Attend call, with which a node reports that its pods still run while it has
-        # no agent (see `health/crash_detection.py`).
+        # This master supports the Attend call. When an agent has died, the process that runs the node's
+        # containers makes that call, to report that the pods still run (see `health/crash_detection.py`).
         welcome.attends = True
         welcome.takes_receipt = takes_receipt
         return message

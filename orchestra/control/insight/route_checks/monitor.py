@@ -7,9 +7,9 @@ on which ports their pods listen. To limit its load, it yields to the event loop
 followed by a pause of twenty times its CPU time.
 
 An `Observation` is the result of one check. Its state BAD means that requests fail, and a lower `rank` is
-worse. Its `is_problem` is true if it is BAD or a warning that is not minor. An entry point is an Ingress, a
-Gateway or a route. `InsightSources` bundles the parts of the control plane that the checks read. Its `hub`
-has the connections to the agents, and the informers.
+worse. Its `is_problem` is true if it is BAD, or a warning that is not marked as harmless or temporary. An
+entry point is an Ingress, a Gateway or a route. `InsightSources` bundles the parts of the control plane that
+the checks read. Its `hub` has the connections to the agents, and the informers.
 """
 
 import asyncio
@@ -40,7 +40,7 @@ _PAUSE_SECONDS_MAX: Final = 60.0
 _SOCKETS_MAX_AGE_SECONDS: Final = 5.0
 # How long a sweep waits for the agents. A later answer is used by the next sweep.
 _AGENT_WAIT_SECONDS: Final = 1.0
-# If the last sweep took this long, a new overview does not wait for a fresh one.
+# If the last sweep took this long, a user who opens the overview does not wait for another sweep.
 _LONG_SWEEP_SECONDS: Final = 2.0
 # How many problems are kept for each namespace.
 _PROBLEMS_MAX: Final = 1000
@@ -76,7 +76,7 @@ class SiteMonitor:
             await self._refresh(_SOCKETS_MAX_AGE_SECONDS)
 
     async def catch_up(self) -> None:
-        """Brings the problems up to date for a new overview, unless a sweep is known to take long."""
+        """Updates the problems when a user opens the overview, unless a sweep is known to take long."""
         if self._sweep_seconds < _LONG_SWEEP_SECONDS:
             await self._refresh(_INTERVAL_SECONDS)
 
@@ -161,7 +161,7 @@ async def _worst_problem(
     """
     worst = next((each for each in entry.observations if each.is_problem), None)
     culprit = None
-    # `is_ours` says that Orchestra's own HTTP proxy serves it. The backends of other controllers are not
+    # `is_ours` says that Orchestra's own HTTP proxy serves `entry`. Other controllers' backends are not
     # checked, because they may have a special meaning, as the port "use-annotation" has for AWS's controller.
     if not entry.is_ours:
         return worst

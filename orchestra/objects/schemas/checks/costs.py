@@ -72,7 +72,8 @@ class _RuleChecker:
         max_count: how often the node's value can occur in one object. None if an enclosing list or map has no
             size limit.
         uncorrelatable_path: the path of the outermost enclosing list that is not of the type map, or "". The
-            items of such a list cannot be matched with their old values, so its rules cannot use `oldSelf`.
+            items of such a list cannot be matched with their old values, so no rule within an item can use
+            `oldSelf`.
         """
         # `has_rules` also covers the descendants, whereas `rules` are only the node's own.
         if node is None or not node.has_rules:
@@ -106,8 +107,9 @@ class _RuleChecker:
         if max_count is None:
             # Assume a request that is full of the smallest possible values, each followed by a comma.
             max_count = cel.REQUEST_BYTES_MAX // (of_type.min_json_size + 1)
-        # `field_path` is `path` with the rule's index. `program` and `message` are the rule's compiled `rule`
-        # and `messageExpression`.
+        # The variable `field_path` is `path` with the rule's index, where errors are reported. The attribute
+        # `field_path` is the rule's `fieldPath`. `program` and `message` are the rule's compiled `rule` and
+        # `messageExpression`.
         for field_path, compiled in with_paths(path, compiled_rules(node, is_root, self._budget)):
             self._check_field_path(node, compiled.rule.field_path, f"{field_path}.fieldPath")
             self._check_program(compiled.program, compiled.rule.rule, field_path, "rule", max_count)

@@ -63,8 +63,8 @@ def start(
         os._exit(child.EXIT_NOT_STARTED)
 
     with waiting, building:
-        # `fork` creates a short-lived helper, which calls `enter`, creates the PID namespace, and forks
-        # PID 1. PID 1 calls `become_program`.
+        # `fork_pid_1` uses `fork` to create a short-lived helper process. The helper calls `enter`, creates
+        # the PID namespace, forks PID 1, and exits. PID 1 calls `become_program`.
         pid_1 = user_namespaces.fork_pid_1(fork, enter, become_program)
         namespace = -1
         try:
@@ -80,6 +80,7 @@ def start(
                         # With this socket, `run` only builds the root, sends its mount namespace, and exits.
                         "hand_over_fd": building.fileno(),
                     }
+                    # This process enters `users` only after it has built the root with the node's privileges.
                     run(builder_config, -1, users)
         except OSError:
             os.kill(pid_1, signal.SIGKILL)
