@@ -90,9 +90,10 @@ class Backend(Protocol):
         ...
 
     async def move_leader(self, to: int = 0) -> None:
-        """Transfers the leadership to the member with ID `to`, or with 0 to the best available follower.
+        """Transfers the leadership to the member with ID `to`, or with 0 to one that the leader chooses.
 
-        Raises: StoreUnavailable; CannotLead if the member cannot take over.
+        Raises: StoreUnavailable; CannotLead unless the new leader is a healthy voter that keeps up with the
+        log.
         """
         ...
 

@@ -5,9 +5,9 @@ the master that runs the controllers, serves sessions. It does so with its `Agen
 the state of all connected agents. Any other master, a follower, does one of these:
 
 - It redirects the agent to the leader. That is the normal case in a small cluster.
-- In a large cluster it *holds* the session: it keeps the agent's connection, which spares the leader a
-  connection, and relays the messages (see `agent_relay.py`).
-- It also relays the session of an agent that cannot reach the leader.
+- In a large cluster the agent asks it to *hold* the session: it keeps the agent's connection, which spares
+  the leader a connection, and relays the messages (see `agent_relay.py`).
+- It relays the session because the agent cannot reach the leader.
 
 A follower forwards calls of the other methods to the leader, impersonating the agent. Methods marked with
 `with_encoded_requests` get their requests as bytes, so that a follower need not decode them.
@@ -117,8 +117,8 @@ class AgentsService:
 
     def stop(self) -> None:
         """Like `close`, for a master that shuts down. The sessions that it relays will break, too."""
-        # The relay then breaks its calls to the leader instead of closing them, because the nodes are still
-        # up.
+        # The relay then aborts its calls to the leader. Closing one gracefully would tell the leader that the
+        # agent has disconnected, although its node is up.
         self._session_relay.is_stopping = True
         self.close()
 
@@ -301,7 +301,9 @@ class AgentsService:
         return None if leader is None or leader.name == self._name or not leader.address else leader
 
     def _end_outdated_sessions(self) -> None:
-        # Keep the relayed sessions while no leader is known: only this master may be cut off or lagging.
+        """Ends the sessions that are relayed to a former leader."""
+        # They are kept while this master knows no leader, because the leader may be fine, and this master may
+        # merely be cut off from it or lagging.
         if (leader := self._leader()) is not None:
             self._session_relay.end_outdated_sessions(leader)
 

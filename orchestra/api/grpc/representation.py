@@ -70,7 +70,10 @@ class ObjectRepresentation:
         check_has_subresource(self.kind, subresource, name)
 
     async def check_patch(self, request: api.PatchRequest) -> None:
-        """Validates a patch before it is passed to the store. Raises: BadRequest, Invalid."""
+        """Validates a patch before it is passed to the store. Raises: BadRequest, Invalid.
+
+        Only the subclass for custom kinds checks anything here.
+        """
 
     async def from_request(self, sent: api.Object) -> ApiObject:
         """Takes the object for the store out of a request's envelope. Raises: BadRequest, Invalid."""
@@ -78,7 +81,7 @@ class ObjectRepresentation:
         return obj
 
     async def convert_items(self, items: Sequence[bytes]) -> Sequence[bytes]:
-        """Converts encoded objects from the store to the encoded objects for a response."""
+        """Converts encoded objects from the store to those for a response. Built-in kinds need no change."""
         return items
 
     async def encode_write_result(self, obj: ApiObject) -> bytes:

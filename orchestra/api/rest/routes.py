@@ -5,8 +5,8 @@ are derived from the store's registry of kinds, which changes with the CustomRes
 `assembly.py`, which sets up the REST API, adds all others. A `Resource` is a kind as it is served in one API
 group and version, and its `stored` attribute is the kind under which the objects are stored.
 
-A `RestRoute` has an API version, a name such as `pods` or `pods/log`, the kind of its bodies, a function that
-returns their protobuf class, and a handler for each verb.
+A `RestRoute` has an API version, a name such as `pods` or `pods/log`, the kind of the objects in its requests
+and responses, a function that returns that kind's protobuf class, and a handler for each verb.
 """
 
 import asyncio
@@ -134,7 +134,8 @@ class Routes:
     async def _write_with_newest_schema(self, write: Handler, call: RestCall) -> HttpResponse | None:
         """Runs the write of a custom object, and retries it once if an outdated schema has rejected it.
 
-        This API server may not yet have seen a change to the CustomResourceDefinition made through another.
+        The CustomResourceDefinition may have been changed through another API server, and this one may not
+        have seen the change yet.
         """
         try:
             return await write(call)
@@ -187,7 +188,8 @@ class Routes:
         served = [verb for verb in resource.verbs if (kind, verb) != (NAMESPACE, "deletecollection")]
         yield object_route(resource.plural, {verb: verbs[verb] for verb in served})
         subresources = ["status"] if resource.has_status else []
-        # A kind's strategy holds its own rules, among them further subresources such as `finalize`.
+        # A strategy is the class with the behavior that is specific to a kind. It lists the kind's further
+        # subresources, such as `finalize`.
         subresources += strategy_of(kind).subresources
         for subresource in subresources:
             served = ["update"] if subresource == "finalize" else ["get", "patch", "update"]

@@ -9,6 +9,7 @@ Each command opens a `FleetOperation`, whose `remotes` are all hosts. When a ste
 is recorded in the host's `failure`, and the command continues with the other, `working` hosts. It reports the
 failed hosts at its end. The steps themselves are in `hosts/fleet`. A host's `installed` describes Orchestra's
 installation there. `connect_to_fleet` also locks the fleet against other changes, unless `changes` is false.
+The operation's `cluster` queries and changes the cluster, by running `orchestra` on a master's host.
 """
 
 import shlex
@@ -81,7 +82,7 @@ async def add(session: Session) -> int:
 async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_added: bool = False) -> int:
     """Runs `fleet up`, or with `are_added` `fleet add`.
 
-    `masters` is the wanted number of masters, or 0 for the default.
+    `masters` is the wanted number of masters, or 0 for the default (3, or 1 with fewer hosts).
     """
     options = session.options
     # A new fleet must not overwrite a context (as in a kubeconfig) of the same name for another cluster.
@@ -109,7 +110,8 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
             [each.host for each in fleet.remotes if not each.failure or target_and_port(each.host) in known]
         )
         await launch.install()
-        # Make the cluster the current context of this computer. `user` is the context's administrator.
+        # Make the cluster the current context of this computer. `user` is the name of the cluster
+        # administrator whose token the context holds.
         user = await saved.write_context(fleet, use=True)
         await _warn_of_unlisted_machines(fleet)
     context = load_config().contexts[saved.name]
@@ -131,7 +133,7 @@ def _unlisted_machines_text(unlisted: Mapping[str, UnlistedMachine]) -> str:
 
 
 async def _warn_of_unlisted_machines(fleet: FleetOperation) -> None:
-    """Warns of the cluster's machines that are not in the fleet, and that the command has so left out."""
+    """Warns of the cluster's machines that the command has left out, because they are not in the fleet."""
     if unlisted := await fleet.cluster.unlisted_machines():
         fleet.print_line(
             f"warning: {_unlisted_machines_text(unlisted)}: `orchestra fleet add USER@HOST...` takes them in"
@@ -192,7 +194,8 @@ def _health_cells(
 
 def _status_row(remote: RemoteHost, member: ListedMaster | None, node: "core.Node | None") -> list[str]:
     master, agent, is_healthy = _health_cells(member, node, remote.host.roles)
-    # The first fault that applies is shown. `fallback` is set while an upgrade or a change is unfinished.
+    # The first fault that applies is shown. `fallback` is the release to roll back to. It is set only until
+    # a change to the host, such as an upgrade, has passed its health check.
     faults = {
         "unreachable": remote.failure,
         "not installed": not remote.installed.roles,

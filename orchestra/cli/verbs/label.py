@@ -101,8 +101,8 @@ def _make_handler(verb: str) -> Callable[[Session], Coroutine[Any, Any, int]]:
             raise UsageError(f"at least one {noun} update is required")
         session.arguments = named
         # Fetches the objects that the arguments and flags select, with `custom` also custom resources.
-        # `failures` has the errors for missing objects and invalid manifests, and `as_list` says that the
-        # command line asked for a list, even if it has only one object.
+        # `found.failures` has the errors for missing objects and invalid manifests. `found.as_list` says that
+        # the command line could select several objects, as a selector does, even if it has found only one.
         found = await find(session, custom=True)
         error_lines: list[str] = []
         for obj in found.objects:

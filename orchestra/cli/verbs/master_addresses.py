@@ -24,7 +24,8 @@ async def reachable_master_addresses(session: Session) -> list[str]:
     ]
     addresses = [each for each in configured if not each.startswith("unix:")]
     if len(addresses) < 2 and not session.options.master:
-        # Most users may not list the masters. Masters that store their data in etcd cannot be listed at all.
+        # Most users lack the permission to list the masters. Masters that store their data in etcd cannot be
+        # listed at all.
         with contextlib.suppress(Forbidden, NotSupported):
             members = [each.api_address for each in (await session.client.members()).members]
             if len(members) > 1 or not addresses:

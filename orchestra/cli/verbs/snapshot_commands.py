@@ -51,7 +51,7 @@ def _output_format(session: Session) -> str:
 def _print_summary(
     session: Session, file: Path, info: "BackupInfo", extra_fields: dict[str, object] | None = None
 ) -> "Contents":
-    """Prints a summary of a backup, and returns its contents. `extra_fields` are added for -o."""
+    """Prints a summary of a backup, and returns its contents. JSON and YAML also get the `extra_fields`."""
     from orchestra.cli.verbs.backup_contents import print_contents
 
     # This prints how many custom objects, images and volumes the backup holds. With -o it only counts them.
@@ -112,7 +112,7 @@ async def save(session: Session) -> int:
             raise OrchestraError(
                 "the master sent an empty snapshot: try again, or name another master with --server"
             )
-        # The keys are fetched after the store, so that they include every key that the snapshot needs.
+        # The keyring is fetched after the snapshot, so that it can decrypt everything in the snapshot.
         keyring = await _fetch_keyring(session)
         await save_images_and_volumes(session, writer.annex)
         keys = _save_keys(session, path, keyring)
@@ -290,7 +290,8 @@ async def restore_volume_data(session: Session) -> int:
 def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "BackupInfo":
     """Creates a master's data directory with the backup's store and its keys.
 
-    With --no-keys, everything that the lost keys protect is left out, and the cluster gets new keys.
+    --no-keys is for a user who has lost the key file. Everything that cannot be used without the keyring is
+    then left out, and the cluster gets a new keyring.
     """
     import tempfile
 
@@ -301,7 +302,7 @@ def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "Bac
 
     data_dir = Path(session.options.data_dir)
     store = store_in_backup(path)
-    # The Trust record describes the cluster's keys. The store of an open cluster has none.
+    # `trust` is the store's entry /orchestra/trust, which describes the keyring. An open cluster has none.
     trust = backup_keys.read_trust(store) if session.options.no_keys else None
     if not trust:
         # Only a backup that is named as a local file has its keys beside it. Scheduled backups have none.

@@ -3,10 +3,10 @@
 The "annex" is the part of a backup file that holds the volumes' data. Each volume is uploaded to a node as a
 temporary volume snapshot, which is then restored in the same way as by `orchestra volume restore`.
 
-A "claim" is a PersistentVolumeClaim, and a `ClaimedVolume` reads and changes the PersistentVolume of one. An
-annotation of that volume holds its "record" (`Copies`), which lists its snapshots (each a `Copy`) and the
-"task" that is requested for it, such as a restore. A `Session` is one run of the command, with its flags
-(`options`), its output streams and its API client.
+A "claim" is a PersistentVolumeClaim. A `ClaimedVolume` reads and changes the PersistentVolume that is bound
+to a claim. An annotation of that volume holds its "record" (`Copies`), which lists its snapshots (each a
+`Copy`) and the "task" that is requested for it, such as a restore. A `Session` is one run of the command,
+with its flags (`options`), its output streams and its API client.
 """
 
 import asyncio
@@ -58,7 +58,8 @@ async def restore_volumes(session: Session, file: Path, claims: Sequence[str]) -
                 report_failure(saved, error)
         nodes = (await session.client.list(NODE, "")).items
         pods = (await session.client.list(POD, "")).items
-        # Volumes whose node no longer exists get another node, or "" if none fits.
+        # Maps the name of each volume's node (`volumes.node_of`) to the node to restore it on: the same node
+        # if it exists, else another one that can run the volume's pods, or "" if there is none.
         new_node_by_old = new_nodes(list(wanted.values()), nodes, pods)
         for saved, volume in wanted.items():
             try:

@@ -1,6 +1,6 @@
 """Server-side apply: merges a manager's configuration into an object, and computes the new managed fields.
 
-`recording` calls this module for the store's write path. The terms are:
+`recording.py` calls this module for the store's write path. The terms are:
 
 - entries: the parsed metadata.managedFields, a map from each owner (manager and operation) to its fields;
 - scope: the manager, API version, subresource and time of this write;
@@ -113,7 +113,7 @@ def apply_configuration(
         return changes(layout_in(other), _to_json(other, live), _to_json(other, new))
 
     # The other owners lose the fields that this write changes or removes, and the changed ones are conflicts.
-    # Each entry is compared in its own API version.
+    # Each entry is compared in its own API version: `in_each_version` calls `compare` once for each version.
     new_entries, conflicts = release_changed_fields(others, scope.in_each_version(compare))
     # kubectl may take over the fields that its own client-side apply has set, without force.
     if scope.manager == last_applied.KUBECTL and conflicts:
@@ -126,7 +126,7 @@ def apply_configuration(
     if scope.manager == last_applied.KUBECTL:
         # Keeps an existing last-applied annotation current, so that kubectl can return to client-side apply.
         last_applied.update_annotation(form, new, config)
-    # `ownable` drops the fields that no manager can own.
+    # `ownable` drops the fields of the metadata that no manager can own, such as the name and the uid.
     if fields := ownable(declared):
         # An apply that changes nothing keeps the entry's previous time, which is in seconds since the epoch.
         if value != before:
@@ -151,7 +151,7 @@ def _to_stored_object(form: VersionForm, value: Any) -> Any:
     if violations:
         why = "; ".join(map(str, violations))
         raise BadRequest(_escape_surrogates(f"the applied configuration is no valid {form.kind}: {why}"))
-    # Kubernetes does not distinguish a plain field with the zero value from an unset one.
+    # Kubernetes does not distinguish the zero value from an unset field, unless the field is a pointer in Go.
     clear_zeros(obj)
     return form.to_stored(obj)
 
@@ -176,7 +176,7 @@ def _prune(scope: WriteScope, value: Any, last: ManagedEntry, owners: list[Manag
     given_up = last.fields if is_built_in_status else with_parents(layout, last.fields)
     rest = without(layout, whole, given_up)
     # Add back the removed fields that still have an owner. An entry's paths are valid only in its own API
-    # version, so this is done once for each version, beginning with the current one.
+    # version, so this is done once for each version, beginning with that of `last`.
     for version in sorted({entry.api_version for entry in owners}, key=lambda one: one != form.api_version):
         other = form if version == form.api_version else scope.form_of(version)
         if other is not None:

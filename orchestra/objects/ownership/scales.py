@@ -90,7 +90,7 @@ def from_scale(scope: WriteScope, entries: Entries, scale_entries: Entries) -> E
         for owner, entry in entries.items()
     }
     for owner in (_owner_in_version(version, owner) for owner in owners if owner not in previous_owners):
-        # As in Kubernetes, such an entry has no time.
+        # This owner has gained the replicas through the Scale. As in Kubernetes, a new entry has no time.
         entry = result.get(owner, ManagedEntry(version, {}))
         result[owner] = entry.with_fields(
             field_sets.union(entry.fields, _replicas_path(scope, entry.api_version))

@@ -198,7 +198,7 @@ class UsageTally:
         # The number of objects that are counted.
         self.size = 0
         self._used = total(quota, kind, (), 0)
-        # The pods that are being deleted and still count, by name, each with the time at which it stops.
+        # The pods that are being deleted and count fully, by name, each with the end of its grace period.
         self._terminating: dict[str, tuple[int, core.Pod]] = {}
 
     def count(self, old: Any | None, new: Any | None) -> None:
@@ -207,7 +207,8 @@ class UsageTally:
             self.size -= 1
             was_terminating = self._terminating.pop(old.metadata.name, None) is not None
             # Subtract exactly what was added. An object is added as of time 0, when no grace period is over.
-            # But once a pod's grace period has ended, `used_at` replaces its usage by that as of this end.
+            # But once a pod's grace period has ended, `used_at` removes the pod from `_terminating`, and adds
+            # it again as of the end of that period, which leaves it only in `count/pods`.
             counted_at_ns = 0 if was_terminating else (self._until_ns(old) or 0)
             self._add(old, counted_at_ns, -1)
         if new is not None:
@@ -225,7 +226,7 @@ class UsageTally:
                 self._used[name] += amount if sign > 0 else -amount
 
     def used_at(self, now_ns: int) -> Steps[Amounts]:
-        """Returns the total, without the pods whose grace period is over.
+        """Returns the total. A pod whose grace period is over is included only in `count/pods`.
 
         It is a generator that yields after each such pod, so that the caller can let other tasks run.
         """

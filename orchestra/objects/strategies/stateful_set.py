@@ -170,7 +170,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
     def update_warnings(self, new: apps.StatefulSet, old: apps.StatefulSet) -> Iterator[Violation]:
         if new.spec != old.spec:
             yield from super().warnings(new)
-        # In an update, Kubernetes reports this warning at a different path, with a capital S.
+        # In an update, Kubernetes' warning about fractional bytes has a different path, with a capital S.
         yield from self._claim_and_history_warnings(new, "Spec.resources")
 
     def _claim_and_history_warnings(self, obj: apps.StatefulSet, resources_path: str) -> Iterator[Violation]:
@@ -211,7 +211,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
         if state := sleep_text(obj):
             out.field("State", state)
         out.field("Update Strategy", update.type)
-        # The last argument of `field`, `labels` and `annotations` is the level of indentation.
+        # The optional last argument of `field`, `labels` and `annotations`, here 1, is the indentation level.
         if update.HasField("rollingUpdate"):
             out.field("Partition", update.rollingUpdate.partition, 1)
         if update.rollingUpdate.HasField("maxUnavailable"):

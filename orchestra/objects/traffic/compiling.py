@@ -2,11 +2,14 @@
 
 In the compiled policy, a peer's selectors are replaced by the id of a *group*: the set of addresses that the
 selectors match. This module only defines the groups. `groups.py` keeps track of their members, which are sent
-to the nodes separately, so that a pod's arrival does not change the policy. A *target* is a group whose
-members are addresses with port numbers. An egress rule allows its targets regardless of its other ports.
+to the nodes separately, so that a pod's arrival does not change the policy.
+
+A *target* is a group whose members each have an address, a protocol and a port number. A compiled egress rule
+allows traffic to the members of its `targets`, in addition to the traffic that matches its peers and ports.
 
 Selectors match not only pods. Each node's ingress proxy and DNS server count as pods in kube-system (SYSTEM)
-with the labels PROXY_LABELS and DNS_LABELS. A `Role` is one of these three types of endpoint.
+with the labels PROXY_LABELS and DNS_LABELS. A `Role` says whether an endpoint is a pod, a proxy or a DNS
+server.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

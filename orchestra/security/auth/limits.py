@@ -15,12 +15,13 @@ from orchestra.security.auth.model import SERVICE_ACCOUNT_PREFIX, User
 
 # A burst may have as many requests as the rate allows in this time.
 BURST_SECONDS: Final = 2
-# The lowest limit for a node, whose agent makes a call for each log stream, exec and token of its pods.
+# The lowest limit, both on the request rate and on streams, for a node's agent. It makes a call for each log
+# stream, exec and token of its pods.
 _NODE_LIMIT_MIN: Final = 4096
 # The shared budget of a namespace's ServiceAccounts is this many times the limit of one caller. Without it,
 # a user with the role `edit` could avoid the limits by creating more ServiceAccounts.
 _NAMESPACE_FACTOR: Final = 4
-# Idle budgets are removed only when there are more budgets than this.
+# The entries of budgets whose token bucket is full are removed only when there are more entries than this.
 _SWEEP_SIZE_MIN: Final = 1024
 
 

@@ -241,7 +241,8 @@ def _field(tag: bytes, data: bytes) -> bytes:
 def _encoded_txn(txn: Txn) -> bytes:
     """Encodes a Txn's fields: compare (1), success (2), failure (3) and puts (4).
 
-    `puts` replaces `success` if that consists of several puts without flags. It decodes faster.
+    `puts` replaces `success` if that consists of several puts, none of which sets `prev_kv`, `ignore_value`
+    or `ignore_lease`. It decodes faster.
     """
     parts = [_encoded_compare(compare) for compare in txn.compare]
     packed = b""

@@ -57,8 +57,8 @@ class Rank(IntEnum):
 
     # A master's own address and port. It is not translated, and pods may reach it even on loopback.
     MASTER = 0
-    # Other frontends that must not be translated: a program on the machine's loopback, and the cluster IP of
-    # a Service that another proxy serves.
+    # Other frontends that must not be translated: the cluster IP of a Service that another proxy serves, and
+    # a loopback address and port on which a program of the machine listens, if a hostPort has the same port.
     EXEMPT = 1
     # The node's own DNS server.
     DNS = 2
@@ -103,7 +103,9 @@ def frontends_of(
 ) -> dict[NatFrontend, NatTarget]:
     """Returns the frontends of one Service on the node that `layout` describes, each with its target.
 
-    `offline` means that the objects are the agent's copy on disk, so that their readiness may be out of date.
+    `offline` means that `service` and `slices` were loaded from the node's disk, so that readiness may be out
+    of date. A port without a ready endpoint then uses the unready ones.
+
     Endpoints on the `unreachable_nodes` are left out if other endpoints remain. That does not apply to UDP
     or with session affinity, where it would move existing clients to other endpoints.
     """

@@ -1,15 +1,18 @@
 """The agent's userspace proxy: forwards TCP and UDP from ports of the node to the endpoints of Services.
 
-It serves what the node's nftables rules cannot: node ports and host ports, and on a node without a pod
-network also the loopback addresses that replace cluster IPs (`network/fallback`). Its input is the catalog,
-the node's copy of all Services and EndpointSlices. The catalog is *offline* while that copy comes from the
-node's disk, and no master has confirmed it. A *place* (`ProxyPort`) is a (port, protocol, host) to listen at,
-and a *route* is a place with its endpoints. A Service is *asleep* while its workload is scaled to zero. Each
-of its places then has a *gate*, which holds connections until a pod has started.
+It serves what the node's nftables rules cannot: the node ports of some Services (see `serve_only`), the host
+ports of a rootless agent, and on a node without a pod network also the loopback addresses that replace
+cluster IPs (`network/fallback`). Its input is the catalog, the node's copy of all Services and
+EndpointSlices. The catalog is *offline* while that copy comes from the node's disk, and no master has
+confirmed it.
 
-After `sync`, an endpoint that is no longer ready gets no new connections, and keeps its open ones. It may not
-have accepted all of them yet, so its pod must not be stopped before it has sent a first byte on each. `sync`
-returns a task that waits for that.
+A *place* (`ProxyPort`) is a (port, protocol, host) to listen at, and a *route* is a place with its endpoints.
+A Service is *asleep* while its workload is scaled to zero. Each place of a Service that can scale to zero has
+a *gate*, which holds the connections that arrive while the Service is asleep until a pod has started.
+
+After `sync`, an endpoint that is no longer ready gets no new connections, and keeps its open ones. Some of
+those may be waiting for the pod's server to call accept(2), so the pod must not be stopped before it has sent
+a first byte on each. `sync` returns a task that waits for that.
 """
 
 import asyncio
@@ -53,7 +56,7 @@ class NodePortProxy:
         self._rng = rng or random.Random()
         self.catalog = catalog or ServiceCatalog()
         # The keys whose routes the next `sync` recomputes. A key is a Service's (namespace, name), or
-        # ("", uid) for the host ports of a pod.
+        # ("", uid) for the host ports of a pod. A route's `service` is its key.
         self._changed_services: set[ServiceKey] = set()
         self.catalog.subscribe(self._changed_services.add)
         # The places that each key last asked for. If two keys ask for one place, the key that asked last gets
@@ -114,7 +117,7 @@ class NodePortProxy:
     def set_router(self, router: Callable[[ServiceKey], list[ProxyRoute]] | None) -> None:
         """Takes each Service's routes from `router`, from the next `sync` on.
 
-        Without a router the proxy serves only node ports.
+        Without a router, the only routes of a Service are its node ports.
         """
         self._router = router
         self._changed_services.update(self.catalog.service_keys())

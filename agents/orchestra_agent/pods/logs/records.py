@@ -4,7 +4,7 @@ A record is one line in the CRI log format: `<timestamp of 30 bytes> <stdout|std
 text always begins at byte 40. The tag F (full) ends a line of output, and P (partial) means that the line
 continues in the next record. A chunk is a sequence of records as they are in the file.
 
-`reader.py` calls this for every chunk that it reads, so the speed of `orchestra logs` depends on this module.
+`reader.py` passes every chunk that it reads to this module, so the speed of `orchestra logs` depends on it.
 """
 
 from collections.abc import Iterator, Sequence
@@ -26,7 +26,10 @@ def _lines(chunk: bytes) -> list[bytes]:
 
 
 def records_of(chunk: bytes) -> list[bytes]:
-    """Returns the records in a chunk, with their newlines. It skips records truncated by a power cut."""
+    """Returns the records in a chunk, with their newlines.
+
+    It skips lines too short to be a record, which a power cut can leave, and a last line without a newline.
+    """
     return [line for line in _lines(chunk) if len(line) > HEADER_BYTES]
 
 

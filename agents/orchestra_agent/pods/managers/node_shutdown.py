@@ -121,8 +121,8 @@ async def wait_for_last_copies(
     """Waits up to `seconds` until the replicated volumes of stopped pods have been copied to another node.
 
     A replicated volume is a PersistentVolume on this node's disk, of which Orchestra keeps copies on other
-    nodes. With that last copy, the pods can fail over without losing data. `catalog` has the volumes that the
-    master has sent to this node.
+    nodes. The last copy is the one made after the volume's pods have stopped. With it, they can fail over
+    without losing data. `catalog` has the volumes that the master has sent to this node.
     """
     from orchestra.objects.volumes.failover_readiness import awaited_copies
 

@@ -9,7 +9,8 @@ which the node evicts pods, and a received copy must leave that much of the disk
 
 The data of a copy passes through standard input and output; see `frames.py`. The socket carries lines of
 JSON. The copier sends `{"pause": true}`, and the agent answers with a pid of each container that uses the
-volume. The copier sends `{"pause": false}` once it has resumed them, and finally `result` or `error`.
+volume. The copier sends `{"pause": false}` once it has resumed them. Its last line is `{"result": ...}`, with
+a serialized protobuf message in hex, or `{"error": ...}`, with a text.
 """
 
 import contextlib

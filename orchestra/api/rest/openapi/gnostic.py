@@ -1,8 +1,8 @@
 """Encodes the OpenAPI v2 document in gnostic's protobuf format, which kubectl and helm request.
 
-`serving.py` uses it. It does no I/O. We have no generated classes for these messages, so the tables at the
-end of the file map each JSON key to an encoder for its protobuf field. The numbers in this file are field
-numbers.
+`serving.py` uses this module, which does no I/O. We have no generated classes for these messages, so the
+tables at the end of the file map each JSON key to an encoder for its protobuf field. The numbers in this file
+are field numbers.
 
 The document is large, so it is encoded by generators that yield wherever their caller may pause to let other
 tasks run. `Steps` is the type of such a generator, which handles at most ITEMS_PER_STEP items of a list
@@ -29,8 +29,8 @@ class V2ProtobufWriter(V2JsonWriter):
     """Writes the document in parts, as fields of the messages Document, Paths and Definitions.
 
     A part has either paths or definitions, and can be cached separately. Its `members` are (name, JSON value)
-    pairs, with None wherever the caller may pause. `is_first` marks the first part of its sort, which matters
-    only to the base class, because JSON needs commas between the parts.
+    pairs, with None wherever the caller may pause. `is_first` marks the first part with paths, and the first
+    with definitions. That matters only to the base class, because JSON needs commas between the parts.
     """
 
     def definitions(self) -> Definitions:

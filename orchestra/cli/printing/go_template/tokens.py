@@ -31,7 +31,7 @@ class TemplateError(Exception):
 class Token(NamedTuple):
     """One word, constant or sign (punctuation, such as `|` or `:=`) of an action."""
 
-    # The name of the group of _TOKEN that has matched, or "" for the end of an action.
+    # The name of the group of _TOKEN that has matched, or "" in the token that `parsing.py` makes for `}}`.
     kind: str
     text: str
     # Whether space precedes the token. That distinguishes `.a .b`, two operands, from `.a.b`, which is one.

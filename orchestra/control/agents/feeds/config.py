@@ -64,7 +64,10 @@ class ConfigFeed:
         ]
 
     def snapshot(self, node: str) -> dict[Hashable, bytes]:
-        """Returns the encoded updates for a newly connected agent, by their keys in its outbox."""
+        """Returns the encoded updates for a newly connected agent, each under its `object_key`.
+
+        That key is the object's kind and uid. In an outbox, an update replaces a queued one of the same key.
+        """
         found = filter(None, map(self._get, self._configs_by_node.get(node, ())))
         return {object_key(each): encode_update(each) for each in found}
 

@@ -67,9 +67,9 @@ class MasterReachability:
                 yield api.Detour(node=session.node, unreached=unreached, relay=session.relay)
 
     def relaying_masters(self) -> list[str]:
-        """Returns the masters that relay sessions, the busiest first, if no node can reach this master.
+        """Returns the masters that relay sessions, if no node can reach this master, which is the leader.
 
-        Otherwise the list is empty.
+        The master that relays the most sessions is first. If any node reaches the leader, the list is empty.
         """
         counts: Counter[str] = Counter()
         for session in self._sessions:

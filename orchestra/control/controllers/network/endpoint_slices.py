@@ -8,8 +8,9 @@ Every written slice is sent to every node, so slice writes have a cluster-wide r
 exceeded, the pod changes of each Service are delayed for a few seconds and written as a batch.
 
 Two features of Orchestra also affect the slices. With scale to zero (`sleeping_workloads`), the endpoints of
-an idle workload are *withdrawn*, that is, marked as not ready while its pods still run. And when many nodes
-are lost at once, they are *cut off*: their pods count as not ready before the pods' statuses show it.
+an idle workload are *withdrawn*, that is, marked as not ready while its pods still run. And when the agents
+(Orchestra's kubelets) of many nodes disconnect at once, the node lifecycle controller declares these nodes
+*cut off*: their pods count as not ready before the pods' statuses show it.
 
 A slice is *managed* if its `managed-by` label names this controller. In event handlers, `latest(old, new)` is
 the object's new state, or its last state if it was deleted.
@@ -65,7 +66,8 @@ _BURST_SECONDS: Final = 5
 # A pod change is delayed until at most this long after the Service's last write. The removal of a pod that
 # stops serving is not delayed, unless its node is cut off.
 _DELAY_NS_MAX: Final = 4 * NS_PER_SECOND
-# The same limit for the pods of a node that is cut off, is no longer cut off, or has changed its zone.
+# Replaces _DELAY_NS_MAX for the pods of a node that was just cut off, is no longer cut off, or has a new
+# zone.
 _NODE_CHANGE_DELAY_NS_MAX: Final = NS_PER_SECOND
 
 
@@ -140,7 +142,8 @@ class EndpointSlicesReconciler:
         self._rate_limiter = TokenBucketLimiter(
             context.settings.slice_writes_per_second, _BURST_SECONDS, _DELAY_NS_MAX
         )
-        # Postpones writes that are not urgent further, while very many pods in the cluster are changing.
+        # While very many pods in the cluster are changing, this postpones some writes even beyond
+        # _DELAY_NS_MAX. `can_wait` in `reconcile` says which.
         self._burst_throttle = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
         self._scale_to_zero_index = scale_to_zero_index
         scale_to_zero_index.on_slices_outdated = self._queue_full_plan

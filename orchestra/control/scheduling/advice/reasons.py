@@ -67,7 +67,10 @@ def nearest_text(node: str, reasons: Sequence[RejectionReason]) -> str:
 
 
 def unmet_requirements(shape: PodShape, node: NodeView) -> list[core.NodeSelectorRequirement]:
-    """Returns the requirements that a node fails: of the nodeSelector, and of the closest affinity term."""
+    """Returns the requirements of the nodeSelector and of the node affinity that a node fails.
+
+    Of the affinity's terms, which are alternatives, it uses the one with the fewest failed requirements.
+    """
     found = [
         core.NodeSelectorRequirement(key=key, operator="In", values=[value])
         for key, value in shape.node_selector
@@ -227,9 +230,10 @@ class NodeExaminer:
     def _rule(self, violation: RuleViolation) -> RejectionReason:
         """Describes a violated affinity, anti-affinity or spread rule.
 
-        Its `exclusion` has the filter's message and the rule, which is None if a selector is invalid. Its
-        `domain` is the node's value of the rule's topology key, or None if the node lacks that label. `count`
-        is the number of pods in that domain that match the rule, and `pods` has the uids of the first few.
+        `violation.exclusion` has the filter's message (`reason`) and the `rule`, which is None if a selector
+        is invalid. `violation.domain` is the node's value of the rule's topology key, or None if the node
+        lacks that label. `violation.count` is the number of pods in that domain that match the rule's pod
+        selector (`rule.scope.selector`), and `violation.pods` has the uids of the first few.
         """
         exclusion = violation.exclusion
         rule = violation.exclusion.rule

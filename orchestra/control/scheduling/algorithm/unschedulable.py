@@ -11,7 +11,8 @@ several calls of `pods_to_retry`, which the scheduler makes between its scheduli
 The `SchedulingCycle` runs the filters and scores. Its `fits` says whether any node passes all filters, and
 its `choose` picks a node or reports the `reasons` why none fits. Its `view` is the scheduler's model of the
 cluster. The view's `version` grows with each change that may affect a filter, and its `openings` is a log of
-the changes that may have freed capacity. "Rules" are pod affinity, anti-affinity and topology spread.
+the changes that may have freed capacity. "Rules" are pod affinity, anti-affinity and topology spread, and the
+view's `topology` counts the pods that match them.
 """
 
 from collections.abc import Callable, Iterator
@@ -58,7 +59,8 @@ class UnschedulablePods:
         self._now_ns = now_ns
         self._groups: dict[PodShape, _ShapeGroup] = {}
         self._group_of: dict[str, _ShapeGroup] = {}
-        # The groups that only affinity or spread rules keep from fitting. Even a new pod may help them.
+        # The groups that only affinity or spread rules keep from fitting. A change that frees no capacity,
+        # such as placing another pod, may help them too.
         self._excluded_by_rules: dict[_ShapeGroup, None] = {}
         self._to_check: dict[_ShapeGroup, None] = {}
         # The former group of each released pod whose attempt is still to come, by the pod's key.
@@ -72,7 +74,7 @@ class UnschedulablePods:
         self._rest_until_ns = 0
 
     def next_ns(self) -> int | None:
-        """Returns when `pods_to_retry` has more to do, or None if it has nothing until the next change."""
+        """Returns when `pods_to_retry` has more to do: 0 for now, None for not until the next change."""
         if self._to_check:
             return 0
         return self._rest_until_ns if self._groups and self._version != self._cycle.view.version else None
@@ -107,7 +109,11 @@ class UnschedulablePods:
             self._to_check[group] = None
 
     def attempt_finished(self, key: str) -> str | None:
-        """Records a scheduling attempt. For a released pod, returns the next of its group if that fits."""
+        """Records that the scheduler has made an attempt for a pod.
+
+        If that pod was released, and its group still fits, this releases the group's next pod and returns its
+        key. Otherwise it returns None.
+        """
         group = self._released.pop(key, None)
         if group is None:
             return None

@@ -1,8 +1,9 @@
 """The scheduler's plugins for resource requests: the filter NodeResourcesFit, and the score LeastAllocated.
 
 A "shape" (PodShape) has the fields of a pod that affect scheduling. A set of nodes is a bitmask. A score
-plugin returns a `NodesByValue`, which maps each score to the set of nodes that get it. Its input,
-`Candidates`, has the incoming pod's `shape`, and the scheduler's `view` of all nodes and their pods.
+plugin returns a `NodesByValue`, which maps each score to the set of nodes that get it. Nodes that it leaves
+out score 0. The plugin's input, `Candidates`, has the incoming pod's `shape`, and the scheduler's `view` of
+all nodes and their pods.
 """
 
 from orchestra.control.scheduling.model.node_sets import NodesByValue
@@ -44,7 +45,7 @@ class ShareTaken:
 
     def score(self, candidates: Candidates) -> NodesByValue:
         """Scores minus the mean of the percentages of the node's cpu and memory that the pod requests."""
-        # Maps each rounded size to the set of its nodes. "size" is the key under which this map is cached.
+        # Maps each result of `_rounded_size` to the set of its nodes. The map is cached under the key "size".
         sizes = candidates.view.node_index.partition("size", _rounded_size)
         if len(sizes) <= 1:
             return {}

@@ -21,7 +21,7 @@ def format_version(version: tuple[int, ...]) -> str:
 class HostPlatform:
     """A kind of host. Hosts of the same platform get the same files.
 
-    Both versions consist of a major and a minor number.
+    `libc_version` and `python` each consist of a major and a minor number.
     """
 
     # Linux's name of the architecture, such as "aarch64".

@@ -34,7 +34,7 @@ class Ip(Opaque):
     address: IPv4Address | IPv6Address
 
     def is_link_local_multicast(self) -> bool:
-        """Whether it is in 224.0.0.0/24, or in ff02::/16 with any flags."""
+        """Whether it is in 224.0.0.0/24, or in ffX2::/16, where X is any value of the multicast flags."""
         number = int(self.address)
         return number >> 8 == 0xE00000 if self.address.version == 4 else number >> 112 & 0xFF0F == 0xFF02
 

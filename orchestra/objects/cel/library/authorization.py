@@ -7,7 +7,8 @@ account to authorize, or None for the user who made the request.
 Classes such as `PathCheck` are the values in such a chain, and constants such as PATH_CHECK are their CEL
 types. `method` declares a CEL method by its name, parameter types (the receiver first), result type and
 implementation, and optionally a function that computes its cost in Kubernetes' measure. An implementation
-first gets the `EvalRun`, the current evaluation, which also limits "work", Orchestra's own measure of time.
+first gets the `EvalRun`, the current evaluation. Besides cost, that limits "work", Orchestra's own count for
+operations that take time or memory although they have little or no cost.
 """
 
 from dataclasses import replace

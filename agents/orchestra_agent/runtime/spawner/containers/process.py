@@ -39,11 +39,11 @@ class SpawnedProcess(Serializable):
     #
     #     starting   `status_fd` is open
     #     running    `status_fd` is -1, and `failure` says whether the exec has succeeded
-    #     ending     `wait_status` is set, because the process is reaped; others of its container may remain
-    #     ended      `ended` is set, because all these are gone and the log is complete (only for a container)
+    #     ending     `wait_status` is set, because it is reaped; other processes of its container may remain
+    #     ended      `ended` is set, because those are gone too and the log is complete (only for a container)
 
-    # At an upgrade, the spawner hands its state to its new version (see `state`). These are the names there
-    # of this class, and of the attributes that have been renamed since.
+    # At an upgrade, the spawner hands its state to its new version (see `state.py`). That state keeps the
+    # names of earlier releases: STATE_NAME for this class, and in STATE_FIELDS for each renamed attribute.
     STATE_NAME = "Process"
     STATE_FIELDS: ClassVar = {
         "has_pid_namespace": "apart", "pause_pid": "pause", "client_fds": "given", "request_id": "request",
@@ -56,6 +56,7 @@ class SpawnedProcess(Serializable):
         # POD/CONTAINER/RUN for a container, where RUN counts its starts. For a command, its container's id,
         # "#" and the request's id.
         self.id = name
+        # The pod's uid.
         self.pod = pod
         self.pid = pid
         # A number that all processes of the container inherit, including its commands. `process_tags` finds
@@ -91,7 +92,8 @@ class SpawnedProcess(Serializable):
         self.captures: list[Capture] = []
         # Writes to the container's stdin or terminal, for `attach`; -1 if it has neither.
         self.stdin_fd = -1
-        # A socket through which the process sends a terminal that it creates itself; -1 once that is read.
+        # If the process creates its terminal itself, in the container's /dev/pts, it sends the terminal's
+        # descriptor through this socket. It is -1 otherwise, and once the descriptor has been received.
         self.terminal_socket = -1
         # For a command, the id of its container. It is "" for a container's main process.
         self.parent_container = ""
@@ -157,7 +159,10 @@ class SpawnedProcess(Serializable):
         }
 
     def kill(self) -> None:
-        """Kills the process and its PID namespace. It uses pids: cgroup and tag may not be set yet."""
+        """Kills the process and its PID namespace.
+
+        It uses pids, because a process that was just forked may not have its cgroup and its tag yet.
+        """
         if self.wait_status is None:
             for kill in (os.kill, os.killpg):
                 with contextlib.suppress(ProcessLookupError, PermissionError):
@@ -207,7 +212,7 @@ class SpawnedProcess(Serializable):
         return [os.dup(self.stdin_fd)] if self.stdin_fd >= 0 else []
 
     def close_stdin(self) -> None:
-        """Closes stdin. The container reads end of file once the agent has closed its copies too."""
+        """Closes stdin. The container reads end of file once the descriptors from `attach` are closed too."""
         if self.stdin_fd >= 0:
             os.close(self.stdin_fd)
             self.stdin_fd = -1
