@@ -104,10 +104,11 @@ class PodVolumes:
         # Whether the volumes get exactly the kubelet's modes and sizes. They do not on a node that cannot
         # mount, or in a pod whose containers all run programs of the node instead of images.
         self._follows_kubelet_defaults = follows_kubelet_defaults(pod, spawner_root)
+        # Set by `refresh` and `close`, and during `prepare` by a change of `_catalog`.
         self._changed = asyncio.Event()
         self._write_lock = asyncio.Lock()
         self._is_populated = False
-        # Whether old files wait for their removal. A later `refresh` inherits that task from an earlier one.
+        # Whether replaced files wait for their removal, which a later call of `refresh` may have to do.
         self._has_replaced_files = False
         self._closed = False
 
@@ -209,7 +210,7 @@ class PodVolumes:
                 async with self._write_lock:
                     await attempt()
             except NotKnownYet:
-                # The master has not sent a needed object yet. Its arrival sets the event.
+                # The master has not sent a needed object yet. Its arrival sets `_changed`.
                 await self._changed.wait()
                 continue
             except (VolumeFailure, OSError) as error:
@@ -306,7 +307,8 @@ class PodVolumes:
     async def refresh(self) -> None:
         """Updates the volumes' files while containers run, and retries after disk errors.
 
-        A volume keeps its files when its ConfigMap or Secret is deleted, unless that is optional.
+        A volume keeps its files when its ConfigMap or Secret is deleted, unless the volume marks that object
+        as `optional`. Before `populate` has finished, a call only makes the setup try again at once.
         """
         self._changed.set()
         if not self._is_populated or not any(

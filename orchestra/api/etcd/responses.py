@@ -54,8 +54,8 @@ def fill_delete(response: pb.DeleteRangeResponse, result: DeleteResult) -> None:
 def fill_txn(response: pb.TxnResponse, result: TxnResult) -> None:
     """Fills in all fields but the header.
 
-    As in etcd, the header of a nested response has only a revision, and that of a nested transaction is
-    empty.
+    Each operation of the transaction has its own response. As in etcd, the header of that response has only
+    a revision, or is empty if the operation is itself a transaction.
     """
     response.succeeded = result.succeeded
     _fill_ops(response, result.responses)

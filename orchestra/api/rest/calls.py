@@ -7,9 +7,9 @@ the memory that the bodies of all requests take together.
 A `Resource` is a kind as it is served in one API group and version, and its `stored` attribute is the kind
 under which the objects are stored. A custom kind is defined by a CustomResourceDefinition.
 
-`CALLER` is a context variable with the authenticated user of the current request, and collects the warnings
-for that user. An `Attributes` is one action to authorize: a verb on a resource. A `RequestTarget` is the
-parsed path and query of a request.
+`CALLER` is a context variable. Its value has the authenticated user of the current request, and collects the
+warnings for that user. An `Attributes` is one action to authorize: a verb on a resource. A `RequestTarget` is
+the parsed path and query of a request.
 """
 
 from collections import Counter
@@ -311,6 +311,7 @@ class RestCall:
         """
         type_ = self.route.type
         validation = self.field_validation(options_kind)
+        # `custom_list_kind` is set only if the body is a custom object, whose schema is in the resource.
         custom_version = cast("CustomVersion", self.resource) if type_.custom_list_kind else None
         decode = partial(decode_object, type_=type_, custom_version=custom_version)
         obj, field_warnings = await self.decode_body(decode)
@@ -401,7 +402,7 @@ class RestCall:
 
 
 async def _chunks(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
-    """Joins pieces into chunks, and yields to the event loop between steps. The last chunk may be empty."""
+    """Joins pieces into chunks, and lets other tasks run between steps. The last chunk may be empty."""
     steps: list[bytes] = []
     size = 0
     for number, step in enumerate(formats.in_chunks(pieces, _STEP_BYTES, _STEP_PIECES)):
@@ -411,7 +412,8 @@ async def _chunks(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
             yield b"".join(steps)
             steps = []
             size = 0
-        # There is no yield after the first step, which is the only step of a short response.
+        # Other tasks do not run after the first step, which is the only step of a short response. After later
+        # steps they run once long responses have used up their time in this iteration of the event loop.
         if number:
             await yield_if_due(for_response=True)
     yield b"".join(steps)

@@ -42,7 +42,7 @@ _PARSE_ERRORS: Final = (
 class CheckedCertificate:
     """A certificate chain and its private key, which have passed validation."""
 
-    # The message for the proxies. Its name is the Secret's NAMESPACE/NAME.
+    # The chain and key as the protobuf message for the proxies. Its name is the Secret's NAMESPACE/NAME.
     certificate: routes.Certificate
     # The certificate's DNS names, in lower case. If it has none, its common name.
     names: frozenset[str]
@@ -115,8 +115,8 @@ def _load_private_key(block: bytes) -> PrivateKeyTypes:
     try:
         if not _is_supported(block):
             raise BadRequest(_UNSUPPORTED_KEY_MESSAGE)
-        # OpenSSL's test of the primes would block the event loop for up to seconds. The master never signs
-        # with the key.
+        # OpenSSL's test that an RSA key's factors are prime would block the event loop for up to seconds. It
+        # can be skipped, because the master never signs with the key.
         key = serialization.load_pem_private_key(block, None, unsafe_skip_rsa_key_validation=True)
     except _PARSE_ERRORS:
         raise BadRequest("tls.key cannot be read") from None

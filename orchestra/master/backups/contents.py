@@ -59,8 +59,8 @@ def contents_of(file: Path) -> Contents:
     records = image_records_in(store)
     failed = {each.name: each.problem for each in pieces if each.problem}
     held = {each.name for each in pieces} - failed.keys()
-    # Only the manifests record which tag needs which blob. So if one blob of a repository is missing, all its
-    # tags count as missing.
+    # Only the manifests say which tag needs which blob, and they are not read here. So if one blob of a
+    # repository is missing, all its tags count as missing.
     lacking = {each.repository for each in records if BACKUP_ITEM_PREFIX + each.digest not in held}
     tags = [each for each in records if each.kind == TAGS]
     broken = {}
@@ -101,7 +101,8 @@ def _volume_items(store: KvStateMachine) -> set[str]:
     stored = store.range(Range(prefix, prefix_end(prefix))).kvs
     # `encode_for_client` returns a stored object as protobuf bytes.
     volumes = (storage.PersistentVolume.FromString(encode_for_client(PERSISTENT_VOLUME, kv)) for kv in stored)
-    # `backup_entry_for` returns None for a volume whose data Orchestra does not store.
+    # `backup_entry_for` returns None for a volume whose data Orchestra does not store. Otherwise the result's
+    # `item` is the volume's name in the annex.
     return {saved.item for saved in map(backup_entry_for, volumes) if saved}
 
 

@@ -2,10 +2,10 @@
 
 The three inputs are `original` (the last applied configuration), `modified` (the new configuration) and
 `current` (the live object). In the helpers, `wanted` is a part of `modified`, and `present` the same part of
-`current`. The helpers that return nothing add their result to `patch` under `key`.
+`current`. The helpers that take `patch` and `key` diff the field named `key`, and add the result to `patch`.
 
 `plain_copy` copies a value without its nulls and patch directives, and `clone` copies it exactly.
-`json_equal` compares JSON values, and `identity` returns a hashable key for one.
+`json_equal` compares JSON values, and `identity` returns a hashable form of one.
 
 PATCH, RETAIN_KEYS, SET_ORDER and DELETE_FROM are the directives `$patch`, `$retainKeys`, `$setElementOrder/`
 and `$deleteFromPrimitiveList/`. A `Schema` describes the fields of a message. Each `Field` has its patch
@@ -187,7 +187,7 @@ def _diff_items(
 
 
 def _by_merge_key(key: str, items: list[Any]) -> dict[Any, dict[str, Any]] | None:
-    """Returns the items by their merge key, or None if an item lacks the key or two have the same."""
+    """Returns the items by their value of the field `key`, or None if one lacks it or two have the same."""
     found: dict[Any, dict[str, Any]] = {}
     for item in items:
         if not isinstance(item, dict) or item.get(key) is None:

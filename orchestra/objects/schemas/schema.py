@@ -87,7 +87,7 @@ class CustomSchema:
             raise TooLarge(
                 f"the defaults of the schema add more than {ADDED_MAX} values to the object"
             ) from None
-        # The weight is roughly the number of JSON values.
+        # `added_weight` is roughly the number of JSON values that were added.
         return defaulter.added_weight > 0
 
     def normalize_stored(self, obj: dict[str, Any]) -> None:
@@ -135,11 +135,17 @@ class _Validation:
         self._obj = obj
         self._old = old
         self._status_only = status_only
+        # Limits the CPU time. It raises TooManySteps after STEPS_MAX "steps" of about a microsecond each.
         self._budget = ValidationBudget()
+        # Tells whether a value differs from the old one, and caches the result.
         self._comparison = ChangeDetector()
 
     def check_schema(self) -> list[Violation]:
-        """Checks everything except the CEL rules. Only an invalid object is compared with the old one."""
+        """Checks everything except the CEL rules.
+
+        The first pass ignores the old object. If it finds faults in an update, a second pass compares the two
+        objects, and omits the faults of unchanged values.
+        """
         validator = self._run_validator(self._obj, ABSENT)
         # `embedded_errors` are those in the apiVersion, kind and metadata of embedded resources, and
         # `duplicates` are repeated items in lists of the type set or map.

@@ -3,8 +3,9 @@
 A ClusterTrustBundle holds CA certificates, which pods in any namespace can mount. The base class in
 `strategy.py` documents each attribute and hook of a strategy.
 
-Syntax checks return an error message, or None if the text is valid. `bundle_problem` returns why a PEM text
-is not a bundle of CA certificates, or "".
+`errors.check` takes a field's path, its text and a function of `names`, and records the error message that
+the function returns, if any. `bundle_problem` returns why a PEM text is not a bundle of CA certificates, or
+"".
 """
 
 from orchestra.objects import names
@@ -30,7 +31,10 @@ DOCS = {
 
 
 class ClusterTrustBundleStrategy(Strategy[ClusterTrustBundle]):
-    """The strategy for ClusterTrustBundles. A bundle's name must begin with its signerName, if it has one."""
+    """The strategy for ClusterTrustBundles.
+
+    A bundle with the signerName example.com/shop must have a name that begins with "example.com:shop:".
+    """
 
     update_requires_resource_version = True
     # The generic check only requires the name to be valid in a URL path. `validate` checks the rest.

@@ -3,8 +3,8 @@
 `SelectorIndex` finds the selectors that may match some labels, and `LabelIndex` the objects that may match a
 selector. Both return a superset, which the caller filters. NetworkPolicies are their main use.
 
-The caller identifies each selector or object by a hashable value of its choice. A plain "key" means that
-value, and not the key of a label.
+The caller identifies each selector or object by a hashable value of its choice, of the type `K`. In the
+classes of this module, "key" means that value, and not the key of a label.
 """
 
 from collections.abc import Hashable, Iterator, Mapping
@@ -66,7 +66,7 @@ class _BucketStore(Generic[K]):
 
 
 class SelectorIndex(_BucketStore[K]):
-    """An index of selectors. Each is stored under just one of its requirements, the least used one."""
+    """An index of selectors. Each is stored under one requirement: the one with the emptiest buckets."""
 
     def __init__(self) -> None:
         super().__init__()

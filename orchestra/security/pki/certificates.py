@@ -1,7 +1,7 @@
 """Issues and reads the X.509 certificates of the cluster's certificate authority (CA), masters and clients.
 
-Certificates and private keys are PEM, and public keys given as bytes are compressed P-256 points. A parameter
-named `signer` is the private key of the issuing CA.
+Certificates and private keys are PEM, except in `subject_of`. Public keys given as bytes are compressed P-256
+points. A parameter named `signer` is the private key of the issuing CA.
 
 The certificates are valid from 1970 to 9999, so that neither a wrong clock nor a long shutdown locks a
 machine out. Instead, masters look each client's public key up in the "credentials", the cluster's records of
@@ -27,7 +27,7 @@ from orchestra.base.errors import BadRequest, UsageError
 from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.security.pki.keys import compressed_point, key_id, load_private, load_public_key, new_key
 
-# Rust's TLS library refuses a certificate with an earlier date.
+# Clients that use Rust's TLS library refuse a certificate with an earlier date.
 _BEGIN: Final = datetime(1970, 1, 1, tzinfo=UTC)
 # "No expiration". Source: RFC 5280 §4.1.2.5.
 _END: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
@@ -136,7 +136,7 @@ def lookup_key(key: CertificatePublicKeyTypes) -> bytes:
 # Cached, because a master authenticates all its callers again after each revocation.
 @lru_cache(maxsize=8192)
 def subject_of(der: bytes) -> CertificateSubject:
-    """Reads a certificate; it does not check the signature. Raises: BadRequest."""
+    """Reads a certificate in DER; it does not check the signature. Raises: BadRequest."""
     try:
         certificate = x509.load_der_x509_certificate(der)
         key = certificate.public_key()

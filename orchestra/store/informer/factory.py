@@ -91,7 +91,7 @@ class Informers:
         if self._supervisor is not None:
             kind = informer.kind
             # A custom kind can be removed and added again before its old informer's task has ended. The
-            # registry's version keeps the names of the two tasks distinct.
+            # registry's version, which increases with each change, keeps the names of the two tasks distinct.
             name = kind.plural if kind.is_built_in else f"{kind.resource}/{self._objects.kinds.version}"
             self._task_names[kind] = f"informer/{name}"
             self._supervisor.start(self._task_names[kind], informer.run)

@@ -3,8 +3,9 @@
 Only the leader runs a lessor. It sleeps until a lease runs out, and then proposes the expiry to the Raft log.
 
 A new leader restarts each lease with the remaining time in the lease's replicated record. A "checkpoint"
-updates that time, so that a restart or failover does not extend a long lease by much. Checkpoints are written
-only after an expiry and at an orderly stop, so that an idle store writes nothing.
+updates that time, so that a restart or failover does not extend a long lease by much. Checkpoints that lower
+it are written only after an expiry and at an orderly stop, so that an idle store writes nothing. The next
+renewal writes a checkpoint that raises it to the full time to live again.
 """
 
 import asyncio
@@ -22,7 +23,7 @@ from orchestra.store.mvcc.machine import CommandResult, KvStateMachine
 
 # The most leases that are expired, or checkpointed, at once.
 BATCH_LEASES = 512
-# A lease is checkpointed when its record overstates its remaining time by at least this much.
+# `checkpoint` writes only the leases whose record overstates their remaining time by at least this much.
 CHECKPOINT_SECONDS = 60
 _RETRY_MS = 100
 _RETRY_MS_MAX = 5000
@@ -99,6 +100,7 @@ class Lessor:
         Raises: StoreUnavailable. The leases then stay due.
         """
         ended = 0
+        # `take_due` returns each expired lease only once, unless `mark_due_again` puts it back.
         while taken := self._deadlines.take_due(self._clock.monotonic_ns(), BATCH_LEASES):
             due = [lease for lease in taken if lease in self._machine.leases]
             for lease in set(taken).difference(due):

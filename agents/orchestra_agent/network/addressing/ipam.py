@@ -18,7 +18,8 @@ from orchestra.base.errors import OrchestraError
 from orchestra_agent.network.addressing.layout import NetworkLayout
 
 # A freed address is not reused for this long, which gives other nodes time to learn that its pod has ended.
-# Until then, their NetworkPolicy rules would mistake a new pod for the old pod.
+# Until then, their NetworkPolicy rules would mistake a new pod for the old pod. `allocate` may return the
+# address earlier, but the new pod is not connected to the network before `reusable_at`.
 _REUSE_DELAY_SECONDS: Final = 2.0
 
 
@@ -45,7 +46,7 @@ class AddressPool:
         self._by_uid: dict[str, int] = {}
         # The pod number that was allocated last; 0 before the first allocation.
         self._last_number = 0
-        # When each primary address, as an integer, was last freed, in seconds of the caller's clock.
+        # When each primary address, as an integer, was last freed: the `now` of `release`.
         self._freed_at: dict[int, float] = {}
 
     def reserve(self, uid: str, addresses: Sequence[str]) -> None:
@@ -89,7 +90,7 @@ class AddressPool:
         return [number for number in layout.pod_numbers if base + number not in used]
 
     def release(self, uid: str, now: float) -> None:
-        """Frees the addresses of a pod that has ended. `now` is in seconds."""
+        """Frees the addresses of a pod that has ended. `now` is a monotonic time in seconds."""
         if address := self._by_uid.pop(uid, 0):
             self._freed_at[address] = now
 

@@ -32,7 +32,8 @@ class DnsServerSettings(NamedTuple):
     # How long a client waits once all resolvers have been found not to reply at all. It then gets an expired
     # answer from the cache, or SERVFAIL.
     silent_wait_s: float = 0.2
-    # How long an encoded reply is reused if its TTLs count down, or if its records are in random order.
+    # The server caches the bytes of its replies. This is how long it may send them again if they must soon
+    # differ, because their TTLs count down or their records are in random order.
     reuse_s: float = 1.0
     # How many queries may wait for a resolver. One client may have half of them.
     waiting_max: int = 512

@@ -1,9 +1,12 @@
 """Computes which ports a pod's NetworkPolicies allow to each class of remote addresses, in one direction.
 
 A *peer* is a set of addresses that a rule names: a group of pods, or the *ranges* of its ipBlocks. A *class*
-is the set of peers that an address belongs to, and has a number (`classes.py`). In a *target group*, which
-egress rules use for named ports, each member has its own port, and the peer is (group id, protocol, port).
-`Ports` is a set of (protocol number, first port, last port), and ALL_TRAFFIC is the one that allows anything.
+is the set of peers that an address belongs to, and has a number (`classes.py`). `Ports` is a set of (protocol
+number, first port, last port), and ALL_TRAFFIC is the one that allows anything.
+
+A peer is usually identified by a string. But a named port in an egress rule can have a different number in
+each destination pod. Those pods form a *target group*, and its pods with the same number are one peer, which
+is identified by (the group's id, protocol, port number).
 
 Pods with the same policies and named ports share a *profile*. Its result is a *row*, which has the allowed
 ports for each class. `model.py` writes it into the node's nftables table. This module does no I/O.
@@ -41,6 +44,7 @@ class AccessProfile:
     """The traffic in one direction that is allowed to all pods with the same policies and named ports.
 
     `refused_ranges` are the ipBlocks for which there are no classes, because they exceed a limit of the node.
+    `pod` has the policies that select these pods, and the numbers of the pods' named container ports.
     """
 
     def __init__(self, pod: PodPolicies, direction: str, refused_ranges: Collection[str]) -> None:

@@ -24,7 +24,7 @@ from orchestra_agent.runtime.contract import DEFAULT_APPARMOR_PROFILE, Container
 
 _NO_MOUNTS = "it is ignored: this node has no namespaces"
 # The volume types whose files are shared with other containers or with the node, so that `readOnly` matters.
-# Other volumes, such as a ConfigMap's or the token's, are copies for this pod alone.
+# Other volumes, such as a ConfigMap's or the ServiceAccount token's, are copies for this pod alone.
 _SHARED_VOLUME_TYPES = ("emptyDir", "ephemeral", "hostPath", "nfs", "persistentVolumeClaim")
 
 
@@ -105,7 +105,7 @@ def ignored_ids(
 def _ignored_here(
     pod: core.Pod, container: core.Container, isolation: str, unsupported: UnsupportedFeatures
 ) -> Iterator[tuple[str, str]]:
-    """Yields (field, explanation) for each field that is supported elsewhere, but is ignored here."""
+    """Yields (field, explanation) for each field that is ignored only on this node or for this pod."""
     if unsupported.apparmor and restrictions.needs_apparmor(pod, container):
         yield "appArmorProfile", f"it is ignored: {unsupported.apparmor}"
     if pod.spec.runtimeClassName and is_static(pod):

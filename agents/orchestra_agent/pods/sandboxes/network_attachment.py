@@ -60,7 +60,7 @@ class NetworkAttachment:
         self._policies = context.network.policies
         # The ports on which each container listens, by the container's name.
         self.ports = ports
-        # The ports of the node that are reserved for the pod.
+        # The ports of the node that are reserved for the pod in `context.ports`, which all pods share.
         self._reserved_ports: Ports = {}
         # Whether the pod shares the node's network although a pod network exists; see `choose_network`.
         self._stays_on_node_network = False
@@ -157,7 +157,8 @@ class NetworkAttachment:
                 containers = (*spec.initContainers, *spec.containers)
                 # After a reboot the pod gets its previous ports again, unless it had its own network then.
                 previous_status = self._pod.status if not addresses_in(self._pod.status) else None
-                # Service proxies on this machine may be listening on ports that the containers require.
+                # Without a pod network, agents proxy Services on loopback addresses. This makes them stop
+                # listening on any port that a container needs by its exact number.
                 await free_fixed_ports(containers, context.node.address)
                 self.ports = self._reserved_ports = await reserve_ports(
                     containers, context.ports, context.node.address, previous_status
@@ -212,10 +213,12 @@ class NetworkAttachment:
         Raises: RuntimeFailure, OSError.
         """
         await self._links.connect(self._uid, self.addresses[0], self._open_namespace)
+        # With `was_selected`, this raises OSError if the agent has restarted and lacks the policies that had
+        # selected the pod.
         await self._policies.enforce(self._uid, was_selected=self._state.selected_by_policy)
         if self._publish_host_ports():
-            # A hostPort must not capture a loopback address at which a program listens on the same port.
-            # The scan finds such programs, and exempts their addresses from the rules.
+            # A hostPort's rule also matches loopback addresses, so it would take away the clients of a local
+            # program that listens there on the same port. The scan exempts the addresses of those programs.
             await self._links.loopback.scan()
             await self._links.rules.sync()
             if self._links.rules.error:

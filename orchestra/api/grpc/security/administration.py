@@ -69,7 +69,8 @@ class AccessService:
         self._keys = gate.keys
         # Caches the credentials and writes the Trust record. Its `members()` returns the masters' names.
         # `catch_up` waits until it has every change so far, and `wait_ready` also until this master has the
-        # newest keys.
+        # newest keys. `change_trust` lets a function edit copies of the Trust record and the keyring, and
+        # stores the record. It calls the function again if the record has changed meanwhile.
         self._credential_cache = gate.credential_cache
         self._credentials = CredentialManager(gate.credential_cache)
         self._objects = objects
@@ -176,7 +177,8 @@ class AccessService:
         trust = self._keys.trust
         if trust.stage == OPEN:
             return pb.SecurityStatus()
-        # Identifies the current set of authorities. A node's credential has the version that the node stores.
+        # A string that identifies the current set of trusted authorities. The `version` in a node's
+        # credential is that of the set which the node has stored.
         version = trusts.authorities_version(trust)
         nodes = {node.metadata.name for node in (await self._objects.list(NODE)).items}
         node_credentials = [
@@ -230,7 +232,8 @@ class AccessService:
 
     async def _drop_history(self) -> None:
         """Compacts the store, whose old revisions would carry unencrypted objects into backups."""
-        # This write changes no credential, and only advances the store's revision.
+        # Compacting discards only the history before a revision. This write adds a revision, and changes no
+        # credential.
         await self._credential_cache.bump_revision()
         with contextlib.suppress(Compacted):
             await self._secrets.compact(self._secrets.revision)

@@ -13,9 +13,9 @@ Before a pod is sent, `for_agent` replaces its projected ServiceAccount token vo
 automountServiceAccountToken, because the agent can provide the same files more cheaply. `pod_for_node`
 converts the times in the pod's status to the node's clock.
 
-The feed also starts the *drain* of each terminating pod: the wait until no node routes new connections to the
-pod, after which its agent may stop it (see `drains.py`). A drain also ends at a deadline. A *stand-in* is a
-terminating pod that goes on serving a Service without ready endpoints, until its replacement is ready.
+`ObjectFeed` also starts the *drain* of each terminating pod: the wait until no node routes new connections to
+the pod, after which its agent may stop it (see `drains.py`). A drain also ends at a deadline. A *stand-in* is
+a terminating pod that goes on serving a Service without ready endpoints, until its replacement is ready.
 """
 
 from collections.abc import Callable, Hashable, Iterable
@@ -109,7 +109,7 @@ class ObjectFeed:
             self.pods.subscribe(self._pod_changed),
             *self.policies.subscribe(),
         ]
-        # From the informers' current revisions on, `Rounds` receives every change.
+        # This tells `Rounds` that it gets all changes from now on, but may have missed earlier removals.
         self._rounds.record_subscription()
 
     def start_leading(self) -> None:
@@ -152,7 +152,8 @@ class ObjectFeed:
         pods = self.pods.by_index(BY_NODE, node)
         session = self._sessions.get(node)
         if session is not None and self._rounds.table.unsealed_count:
-            # Some changes of Services are not in a round yet. They must reach the agent before these pods.
+            # `unsealed_count` changes are not in a round yet. `expect_pods` makes the outbox send those to
+            # the Services of these namespaces before the pods.
             session.outbox.expect_pods(pod.metadata.namespace for pod in pods)
         for stored_pod in pods:
             # This is None for a new pod that is still held back until its NetworkPolicies have been sent.
@@ -249,8 +250,9 @@ class ObjectFeed:
     ) -> None:
         service = next(iter(service_of(latest(old, new))), "")
         stand_ins = set() if ready_uids(new) else self._stand_ins(service)
-        # The drains count the changes of EndpointSlices, and agents acknowledge the count that is sent with
-        # an update. So this change must be counted before _send_to_all(). `drained` has the finished drains.
+        # `drains` counts the changes of EndpointSlices. The count is sent with an update, and an agent sends
+        # it back once it has applied the update. So this change must be counted before _send_to_all().
+        # `drained` has the finished drains.
         drained = self._drain_notifier.drains.slice_changed(old, new, service, stand_ins)
         self._send_to_all(old, new)
         if new is not None and WAKES in new.metadata.annotations:
@@ -303,10 +305,10 @@ class ObjectFeed:
 
 
 def _needs_resend(old: core.Pod, new: core.Pod) -> bool:
-    """Whether a pod with an unchanged spec must be sent again: more has changed than its agent has reported.
+    """Whether a pod with an unchanged spec must be sent again, because the agent must act on its change.
 
-    That includes the master marking the pod as not ready for a lost node, since the agent must then report
-    the pod's status again.
+    The agent need not get back a status that it has reported itself. But if the master marks the pod as not
+    ready for a lost node, the pod is sent, since the agent must then report the pod's status again.
     """
     before = old.metadata
     after = new.metadata

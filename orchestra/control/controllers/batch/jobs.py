@@ -1,8 +1,10 @@
 """The Job controller, which runs pods until a Job has succeeded or failed.
 
 `plans/jobs.py` decides each *step*: the new status, and the pods to create and delete. This module performs
-the step. Every pod has the *tracking finalizer*, which keeps it in the store until the Job's status has
-counted its success or failure (see `plans/job_counts.py`).
+the step. A Job's pod has the *tracking finalizer*, which keeps it in the store, until the Job's status has
+counted its success or failure (see `plans/job_counts.py`). A step lists in `untrack` the pods that lose this
+finalizer. It deletes the active pods in `abort` because the Job has failed, and those in `stop` because they
+are not needed, for example when the Job is suspended or has succeeded.
 
 `OwnWrites.mutate` applies a function to the latest version of an object, and writes the result.
 `run_in_batches` makes writes concurrently, a limited number at a time, and stops after a batch with an error.
@@ -74,7 +76,7 @@ class _JobState:
     uid: str
     # The consecutive failures, which determine the back-off before the next pod.
     streak: FailureStreak
-    # The pods whose creation was attempted but that the cache has not shown yet: name -> generateName.
+    # The pods whose creation was attempted but that the informer has not shown yet: name -> generateName.
     unconfirmed_names: dict[str, str] = field(default_factory=dict)
 
 
@@ -199,7 +201,7 @@ class JobsReconciler:
             self._record_condition_events(job, step.status)
         await run_in_batches([partial(self._untrack, job, pod) for pod in step.untrack])
         await run_in_batches([partial(self._stop, job, pod) for pod in step.stop])
-        # Unlike stopped pods, aborted pods count as failed, because the Job has failed.
+        # These pods count as failed, unlike those that `_stop` deletes.
         aborted = await self._control.apply(job, PodActions(delete=tuple(step.abort)))
         if error := creations.error or aborted.error:
             raise error

@@ -1,16 +1,16 @@
 """Orders TLS certificates from an ACME server (the "authority"), such as Let's Encrypt.
 
 It runs on the leader, the master that runs the controllers. `issuer.py` calls `AcmeOrders.attempt` when
-`plan.py` has decided that a Secret needs an order. Its `WantedCertificate` has the hosts, the URL of the ACME
-directory (`issuer`), and the certificate that the Secret has now (`current`). A `SecretKey` is the Secret's
-namespace and name.
+`plan.py` has decided that a Secret needs an order. The Secret's `WantedCertificate` has the hosts, the URL of
+the ACME directory (`issuer`), and the certificate that the Secret has now (`current`). A `SecretKey` is the
+Secret's namespace and name.
 
 Every step is first recorded in a `RecordStore`, so a new leader can resume the order and keeps to the
 authority's rate limits. The functions `plan.record_*` and `plan.end_waits` only compute changes, which
 `records.write` stores; None deletes a record. A record was written at `since`, and expires at `keep`. A
-"wait" is the record of a back-off after a failure. It ends at `until`, and for a host its `names` are the
-addresses that the host had when it failed. The wait under AUTHORITY_WAIT_KEY applies to all orders. These
-times, like `records.now()`, are Unix times in seconds.
+"wait" is the record of a back-off after a failure. It counts the consecutive `failures` and ends at `until`,
+and for a host its `names` are the addresses that the host had when it failed. The wait under
+AUTHORITY_WAIT_KEY applies to all orders. These times, like `records.now()`, are Unix times in seconds.
 
 The ACME protocol runs in a child process. `connect` starts one, and `call` runs a named operation in it.
 `account` is the private key of the cluster's ACME account.
@@ -201,7 +201,8 @@ class AcmeOrders:
     ) -> None:
         """Starts or resumes an order, and stores its certificate.
 
-        The order's record has its hosts in `names`, its URL in `text`, and the new private key in `key`.
+        The order's record has its hosts in `names`, its URL in `text`, and the new private key, encrypted, in
+        its field `key`. `order_key` identifies that record, and the variable `key` identifies the Secret.
         """
         records = self.records
         key = (wanted.namespace, wanted.secret)
@@ -211,11 +212,13 @@ class AcmeOrders:
             encrypted_key = base64.b64encode(wrap(new_key(), public_key_of(account))).decode()
             await records.write(plan.record_order_start(wanted, hosts, encrypted_key, records, records.now()))
         else:
-            # Like the write above, this one fails on a deposed leader, before it contacts the authority.
+            # Like the write above, this one fails if this master no longer leads, so that it does not work on
+            # the order.
             await records.write({order_key: replace(records[order_key], keep=records.now() + WEEK)})
         try:
             private_key = _decrypt_key(records[order_key].key, account)
             if not records[order_key].text:
+                # The current certificate, if the order can name it as the one that it renews (ARI).
                 replaced = plan.replaced_certificate(wanted, hosts)
                 url = await call("order", hosts=hosts, replaces=replaced.id if replaced else "")
                 await records.write({order_key: replace(records[order_key], text=url)})
@@ -264,7 +267,9 @@ class AcmeOrders:
         if error.is_over:
             await records.write(plan.record_order_failure(wanted, failed, records, records.now()))
         elif records.now() > records[wanted.order_key].since + DAY:
-            # A certificate may have been issued, so the order still counts against the rate limits.
+            # The order is given up after a day. A certificate may have been issued, so the charges that
+            # `record_order_start` has made to the rate limits, which have their own records, are not
+            # refunded.
             await records.write({wanted.order_key: None})
         if not failed:
             why = (
@@ -300,7 +305,7 @@ class AcmeOrders:
         return bool(changes)
 
     def _schedule_window_fetch(self, certificates: Iterable[CurrentCertificate], seconds: int) -> None:
-        """Schedules the next fetch of renewal windows, in a minute to a day. 0 seconds is the default."""
+        """Schedules the next fetch of renewal windows, in a minute to a day. 0 stands for _WINDOW_SECONDS."""
         at = asyncio.get_running_loop().time() + min(max(seconds or _WINDOW_SECONDS, 60), DAY)
         self._window_fetch_times |= dict.fromkeys((each.id for each in certificates), at)
 

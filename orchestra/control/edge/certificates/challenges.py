@@ -4,8 +4,8 @@ The proxies serve Ingresses and Gateways by a route table. An `Edge` has that `t
 nodes, and collects their reports in `proxies`. While it orders a certificate, `acme_orders.py` temporarily
 puts rules into the table that answer each challenge with a fixed text.
 
-A front is a port on which the proxies listen. Its name is "nodes/PORT", or "NAMESPACE/GATEWAY/PORT" for a
-Gateway's own address. A source is the owner of some rules in the table.
+A front is a port on which the proxies listen. Its name is "nodes/PORT" on the nodes' own addresses, or
+"NAMESPACE/GATEWAY/PORT" on a Gateway's address. A source is the object that owns some rules in the table.
 """
 
 import asyncio
@@ -71,7 +71,8 @@ async def _why_not_served(edge: Edge, source: str, fronts: Sequence[str]) -> str
         return f"a node has not applied it within {_APPLY_SECONDS} s"
     finally:
         unsubscribe()
-    # A conflict without a winner means that the host has reached its limit of rules.
+    # A conflict records that rules of this source are not served, and its `winner` is the source that is
+    # served instead. Without a winner, they were left out because the host would exceed its limit of rules.
     if any(not conflict.winner for conflict in edge.table.conflicts_of(source)):
         return "the host has too many rules"
     statuses = [edge.proxies.front_status(front) for front in fronts]

@@ -177,7 +177,7 @@ def _placed_shape(view: ClusterView, pod: core.Pod) -> PodShape:
 
 
 class _Crowding(NamedTuple):
-    """How crowded a node is for a pod. The pod itself counts only in the load."""
+    """How crowded a node would be for one more pod. That pod counts only in the load."""
 
     # For each of the pod's spread and anti-affinity rules, the other matching pods in the node's domain.
     rule_counts: tuple[int, ...]
@@ -233,6 +233,7 @@ def _best_move(cycle: SchedulingCycle, owner: "ScalableObject", pods: Sequence[c
     view = cycle.view
     shape = _placed_shape(cycle.view, by_age[-1])
     sources = {view.nodes[p.spec.nodeName]: p for p in by_age if view.placed_shape(p.metadata.uid) == shape}
+    # The pods are still in the view here, so each source's numbers include its pod. They serve only to rank.
     sort_keys = {
         node: (sum(each.rule_counts), each.siblings, each.load)
         for node, each in zip(sources, _crowding_on(view, shape, sources), strict=True)
@@ -251,13 +252,15 @@ def _move_from(
     view = cycle.view
     uid = pod.metadata.uid
     source = cycle.view.nodes[pod.spec.nodeName]
-    # The replacement may be scheduled while the pod is terminating, or after it is gone.
+    # The replacement may be scheduled while the pod is terminating, or after it is gone. Both cases are tried
+    # in the view, from which `release` removes the pod. `best_nodes` are those that tie for the best score.
     view.place(uid, source.name, replace(shape, is_terminating=True))
     while_terminating = cycle.best_nodes(shape)
     view.release(uid)
     once_gone = cycle.best_nodes(shape)
     rejections = cycle.rejection_reasons(shape, source)
-    # The rules that the pod violates where it is. A "resolvable" exclusion is one that evictions may lift.
+    # The rules that the pod violates where it is. An exclusion has the `nodes` that one required affinity,
+    # anti-affinity or spread rule forbids for the pod. It is "resolvable" if evictions may lift it.
     broken = [
         exclusion.reason
         for exclusion in cycle.exclusions(shape)

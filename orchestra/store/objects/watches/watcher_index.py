@@ -3,7 +3,8 @@
 `watch_cache.py` groups the watchers that have equal filters, and stores each group here. A group is indexed
 by its namespace and by one "term": a name, a node or a label that an object must have to match the filter.
 The index only finds candidates, to which the caller still applies the whole filter. A filter's `scope` is its
-namespace, or "" for all, and `exact` returns what a selector requires to be equal.
+namespace, or "" for all. Its `exact(path)` is the one value that its field selector allows for a field, or
+None. `labels.exact()` has the labels for which its label selector allows only one value.
 """
 
 from collections import Counter
@@ -73,7 +74,7 @@ class WatcherIndex(Generic[GroupT]):
         key = change.kv.key
         if lacks_previous_state(change):
             # The object's previous state has been compacted, so its terms are unknown. Every filter whose
-            # range of keys (`keys()`) includes the object is a candidate.
+            # range of store keys (`keys()`) includes the object is a candidate.
             yield from (
                 group
                 for object_filter, group in self.by_filter.items()

@@ -21,8 +21,8 @@ LinkCallback = Callable[[int], None]
 class PeerTransport(Protocol):
     """One member's links to its peers. Messages may be lost, duplicated and reordered, but not corrupted.
 
-    The queue for each peer is limited in number and size. Further messages are dropped, and their senders
-    retry.
+    The queue for each peer holds a limited number of messages and of bytes. Further messages are dropped, and
+    their senders retry.
     """
 
     def start(self, receive: ReceiveCallback, lost: LinkCallback, restored: LinkCallback) -> None:
@@ -65,7 +65,8 @@ class NoTransport:
 class MemberLinks:
     """Keeps a transport connected to all members of the configuration.
 
-    A removed member stays connected for `linger_seconds`, so that it receives the entry that removes it.
+    A removed member stays connected for `linger_seconds`, so that it receives the Raft log entry that removes
+    it from the configuration.
     """
 
     def __init__(self, own_id: int, transport: PeerTransport, linger_seconds: float) -> None:

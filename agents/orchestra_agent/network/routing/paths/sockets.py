@@ -103,9 +103,11 @@ class ProbeSockets:
         """Sends a probe as its kind requires. A reply travels in the same way as the kind `in_reply_to`.
 
         `path` leads to one pod CIDR of the other node. Outside the tunnel, the IP packet is padded to `size`.
+        `probe` is the payload, which has the same type for a probe and for its reply.
         """
         kind = probe.kind if in_reply_to is None else in_reply_to
-        # A rootless agent sends from inside a network namespace, where the node has another address.
+        # A rootless agent sends from inside a network namespace, where it must use the source address
+        # `tunnel_source`. slirp4netns translates that to the machine's address.
         node_address = netns.pod_network.tunnel_source or self._layout.address
         source = self._gateways[path.pod_cidr.version]
         destination = gateway_of(path.pod_cidr)

@@ -6,13 +6,17 @@ what must survive a restart of the agent: the pods' checkpoints, listening socke
 node's lease expires (see `lease`).
 
 `_supervisor.limit_memory` enforces a memory limit on nodes where no cgroup does. A process has a
-`parent_container` if it is a command that was executed in a container.
+`parent_container` if it is a command that was executed in a container. Its `wait_status` is None until it has
+been reaped, and its `failure` says why its program could not be run. A container's main process is marked as
+`ended` only once the container's other processes are gone too. `_supervisor.stop_all` kills all processes,
+and sets `is_stopping`.
 """
 
 # A sandbox is what a pod's containers share, such as its namespaces. A checkpoint is the agent's saved state
-# of a pod, which the spawner does not interpret. The lease is the time until which the control plane promises
-# not to start this node's pods elsewhere. When it expires, pods that must never run twice are killed. In a
-# reply, "given" has the file descriptors that are passed to the agent.
+# of a pod, which the spawner does not interpret. The lease is the control plane's promise not to start this
+# node's pods elsewhere before a certain time. When it expires, pods that must never run twice are killed. In
+# an upgrade (`_do_renew`), the spawner executes another version of its code, and its containers keep running.
+# In a reply, "given" has the file descriptors that are passed to the agent.
 
 from __future__ import annotations
 
@@ -78,7 +82,8 @@ class Spawner(state.Serializable):
         self._forker = forker
         self._poller = Poller()
         self._agent = AgentLink(self._poller, self._handle_request, self._on_agent_disconnect)
-        # Decides when to prepare the next container in advance, and when to free memory.
+        # Decides when to prepare for the next container, by forking a process and creating namespaces in
+        # advance, and when to free memory instead.
         self._standby = Standby()
         # Unmounts the spawner's copies of file systems that the node has unmounted.
         self._stale_mounts = StaleMounts(self._poller)
@@ -143,7 +148,7 @@ class Spawner(state.Serializable):
         for sandbox in self._sandboxes.values():
             self._forker.close_sandbox(sandbox)
         self._sandboxes.clear()
-        # Cancels that call if it is in progress.
+        # Cancels the call to a master if it is in progress.
         self._death_notice.hang_up()
         self._forker.close()
         # Reap the helper processes that were just killed. After the timeout, init inherits the rest.
@@ -216,6 +221,7 @@ class Spawner(state.Serializable):
             if process.ended:
                 del self._supervisor.processes[process.id]
         self._forker.close_sandbox(self._sandboxes.pop(pod))
+        # A limit of 0 removes the limit.
         self._supervisor.limit_memory(pod, 0)
         self._supervisor.memory_volumes.pop(pod, None)
         self._agent.send_reply(self._closing.pop(pod), {"ok": True})
@@ -345,14 +351,14 @@ class Spawner(state.Serializable):
         return {"ok": True, "usage": usage, "folders": cgroups.folders, "pid": os.getpid()}
 
     def _do_remember(self, request: protocol.RememberRequest) -> protocol.Reply:
-        """Stores a checkpoint, and in the same step forgets the exits that it includes."""
+        """Stores a checkpoint, and acknowledges the ended containers whose exits it records ("settled")."""
         self._checkpoints[request["pod"]] = request["blob"]
         for name in request["settled"]:
             self._do_acknowledge({"container": name})
         return {"ok": True}
 
     def _do_acknowledge(self, request: protocol.ContainerRequest) -> protocol.Reply:
-        """Forgets a container's exit."""
+        """Drops an ended container's entry, which was kept so that the agent could learn how it exited."""
         process = self._supervisor.processes.get(request["container"])
         if process is not None and process.ended:
             del self._supervisor.processes[process.id]

@@ -5,10 +5,11 @@ and applies the limit of a rolling update (maxUnavailable or maxSurge) across no
 a change on one node needs no pass over the others. The DaemonSet controller marks nodes as *stale* when they
 or their pods change, and then plans them again.
 
-A `name` is a node's name, and `daemon.owner` is the DaemonSet object. Times are monotonic, except for
-`wall_ns`. When a node's pods fail or end soon after their creation, their replacements have to wait for
-longer and longer (a back-off). In a node's back-off state, `round` counts the waits that have begun, `held`
-counts the replacements that are waiting now, and `until_ns` is when the current wait ends.
+The parameter `name` is a node's name, and `daemon.owner` is the DaemonSet object. Times are monotonic, except
+for `wall_ns` and `available_at_ns`. When a node's pods fail or end soon after their creation, their
+replacements have to wait for longer and longer (a back-off). In a node's back-off state, `round` counts the
+waits that have begun, `held` counts the replacements that are waiting now, and `until_ns` is when the current
+wait ends.
 
 `daemon.pod_for` builds the pod for a node. `daemon.uses_surge` is whether maxSurge is set, so that a node's
 new pod starts before its old pod is deleted.
@@ -63,13 +64,14 @@ class DaemonRollout:
         # The number of nodes that count against maxUnavailable or maxSurge.
         self._in_update = 0
         # The nodes whose plans have actions, and the nodes whose old pod waits to be replaced. Both are
-        # served in order. A node keeps its place, so a write with an unknown outcome is repeated for the same
-        # node.
+        # served in order. A node keeps its place, so a write that timed out, and may still succeed, is
+        # repeated for the same node and not for an additional one.
         self._plans_with_actions: OrderedDict[str, DaemonNodePlan] = OrderedDict()
         self._outdated: OrderedDict[str, core.Pod] = OrderedDict()
         # For nodes whose pods keep failing: the delay of the next replacement.
         self._backoffs: dict[str, backoff.BackoffState] = {}
-        # For nodes whose back-off is holding up a pod: why the last pod there ended. The status reports one.
+        # For nodes in a back-off whose plan is `in_update` or has an `outdated` pod: why the last pod there
+        # ended. The status reports one of these causes.
         self._causes: dict[str, str] = {}
         # A sorted list of (time at which a plan becomes stale, node), and the same times by node.
         self._timers: list[tuple[int, str]] = []
@@ -88,6 +90,7 @@ class DaemonRollout:
         Returns whether a back-off wait begins.
         """
         before = self._backoffs.get(name, backoff.NO_BACKOFF)
+        # The 1 is the number of desired replicas: a node has one pod.
         after = self._backoffs[name] = backoff.after_early_end(before, 1, cause, now_ns)
         self.mark_stale(name)
         return after.round > before.round
