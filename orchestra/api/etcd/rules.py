@@ -7,7 +7,7 @@ EVERYTHING is the right that only a cluster-admin has. Keys map to rights as fol
 - A key under /registry/ holds a Kubernetes object, and needs the right to that object. Reading a range there
   needs the right to list.
 - Any other key belongs to the resource `keys.orchestra.dev`. Its resource name is its first path segment:
-  `app/` for app/config, and `/app/` for /app/config.
+  `app/` for app/config, and `/app/` for /app/config. A key that has only one segment is its own name.
 - The keys under /orchestra/ (`store_layout.PREFIX`) have the control plane's own data, such as credentials,
   and need cluster-admin. So does a range that spans several kinds of objects, or that includes both objects
   and other keys.
@@ -80,7 +80,7 @@ def right_to(verb: str, key: bytes, end: bytes = b"") -> Attributes:
 
 
 def _admin_right(key: bytes) -> Attributes:
-    """Returns the cluster-admin right, labelled with the key that needs it."""
+    """Returns the cluster-admin right. It carries the key that needs it, for the audit log."""
     return EVERYTHING._replace(key=key.decode(errors="backslashreplace"))
 
 
@@ -109,7 +109,10 @@ def _right_to_objects(verb: str, key: bytes, end: bytes) -> Attributes | None:
 
 
 def right_to_overwrite(verb: str, key: bytes, end: bytes = b"") -> Attributes:
-    """Like `right_to`, for a write that bypasses validation and admission. Objects need cluster-admin."""
+    """Like `right_to`, but an object needs cluster-admin, as the write bypasses validation and admission.
+
+    This is for deletions of a range, and for the writes of transactions, locks and elections.
+    """
     return _admin_right(key) if key.startswith(_RESERVED_PREFIXES) else right_to(verb, key, end)
 
 

@@ -1,8 +1,8 @@
 """Runs commands that copy a PersistentVolume's data (CopyCommands) on node agents.
 
 The controller that moves and replicates volumes uses it, and so does the gRPC service for backups. It works
-only on the leader, the master that runs the controllers. Each node's agent (its kubelet) keeps a connection
-to the leader, called a session, and the `AgentHub` has these sessions.
+only on the leader, the control plane server that runs the controllers. Each node's agent (its kubelet) keeps
+a connection to the leader, called a session, and the `AgentHub` has these sessions.
 
 For a copy between two nodes, the leader passes the data from one agent's stream to the other's, so the nodes
 need not reach each other. Only a few chunks are in its memory at a time.
@@ -32,7 +32,7 @@ async def run_commands(hub: "AgentHub", commands: Sequence[tuple[str, CopyComman
     `commands` has pairs of a node's name and its command.
     Raises: BadRequest with an agent's own error message; Unavailable, TooManyRequests.
     """
-    # Each command reads the queue with its own index, and writes to the other queue.
+    # Command 0 reads from queues[0] and writes to queues[1], and command 1 does the opposite.
     queues: list[asyncio.Queue[bytes]] = [asyncio.Queue(_CHUNKS_MAX) for _ in range(2)]
     try:
         async with asyncio.TaskGroup() as group:
@@ -92,7 +92,7 @@ async def stream_command(
 
     try:
         # `open_stream` sends the agent the result of `open_message`, upon which the agent opens the stream.
-        # The text names the stream in errors.
+        # "volume's data" names the stream in error messages.
         async with aclosing(open_stream(hub, session, "volume's data", open_message, inputs())) as outputs:
             async for encoded in outputs:
                 output = streams.StreamOutput.FromString(encoded)

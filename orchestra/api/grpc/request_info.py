@@ -7,8 +7,9 @@ as "get this pod", expressed as authorization `Attributes`. Each request passes 
 2. The handler calls `representation_for`. Its result, a "representation", converts the objects of one kind
    between their form in requests and responses and their form in the store.
 
-A custom kind may be so new that this master does not know it in the first step. Its rights are then checked
-in the second step. A "version" (`Resource`) is one API version of a kind, and its `stored` is that kind.
+A custom kind may be so new that this master (control plane server) does not know it in the first step. Its
+rights are then checked in the second step. A "version" (`Resource`) is one API version of a kind, and
+`version.stored` is the `Kind` in which its objects are stored.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -32,8 +33,8 @@ from orchestra.store.objects.verbs.writer import namespaced_name
 
 # Names from a request are cut to this length before they are looked up or quoted in an error.
 _NAME_CHARS_MAX: Final = 400
-# These requests contain an object, which determines the kind. All others have the fields `kind` and
-# `resource`.
+# These requests contain an object, which determines the kind. All others set either `kind`, an enum of the
+# built-in kinds, or `resource`, a name as kubectl accepts it.
 _REQUESTS_WITH_OBJECT: Final = (api.CreateRequest, api.UpdateRequest, api.ApplyRequest)
 
 # Returns the rights that a request (the second argument) needs for a kind.

@@ -1,8 +1,8 @@
 """The Streams gRPC service: exec, attach, port-forward and node logs.
 
 This module authorizes a stream and takes it through admission. `PodStreams` then connects the caller with the
-node's agent (its kubelet). Agents are connected only to the leading master, the one that runs the
-controllers, so any other master forwards the stream to that one.
+node's agent (its kubelet). The masters are the control plane servers. Agents are connected only to the
+leading master, the one that runs the controllers, so any other master forwards the stream to that one.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator

@@ -40,7 +40,7 @@ from orchestra.pb import core, meta, networking
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import ObjectWithSpec, WorkloadObject
 
-# How often the write of the Ingress is attempted, if other writers conflict with it.
+# How many times the write of the Ingress is attempted, if other writers conflict with it.
 _ATTEMPTS_MAX = 5
 
 
@@ -169,7 +169,8 @@ async def expose_host(
 ) -> int:
     """Creates or updates an object's Service and Ingress, waits for the routes, and returns the exit code.
 
-    `wanted` holds pairs of a host and a path. `new_service` builds the Service for a port, if none exists.
+    `obj` is the Service, pod or workload to expose. `wanted` holds pairs of a host and a path. `new_service`
+    builds the Service for a port, if none exists. `changes` prints the results, and knows the --dry-run mode.
     """
     options = session.options
     client = session.client
@@ -179,7 +180,7 @@ async def expose_host(
     routes = [IngressRoute(host, path, name, has_tls=True) for host, path in wanted]
     others = await _list_ingresses(session, namespace)
     # `orchestra up`, which starts a local cluster, generates Ingresses for names under localhost. One whose
-    # routes are all requested here is deleted, because the older Ingress would otherwise take precedence.
+    # routes are all requested here is deleted. It is older than ours, so it would otherwise take precedence.
     replaced = [
         each
         for each in others

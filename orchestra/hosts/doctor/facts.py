@@ -75,9 +75,10 @@ class MachineFacts:
     firewalls: tuple[FirewallChain, ...] = ()
     # Which of nft, apt-get, dnf and apk are installed.
     programs: frozenset[str] = frozenset()
-    # The available cgroup controllers, such as "memory". With cgroup v1, it also has the mount options.
+    # The available cgroup controllers, such as "memory". With cgroup v1 they are read from the mount options
+    # of the cgroup file systems, so the set also has other options, such as "rw".
     controllers: frozenset[str] = frozenset()
-    # The kernel modules that the agent needs for networking, and that cannot be loaded.
+    # The kernel modules that pod networking needs, and that cannot be loaded.
     missing_modules: tuple[str, ...] = ()
     # The running kernel's command line.
     kernel_cmdline: str = ""

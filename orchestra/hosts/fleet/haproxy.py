@@ -1,7 +1,7 @@
 """Installs HAProxy over SSH on nodes that have no suitable one, for `orchestra fleet up` and `fleet upgrade`.
 
-A node needs HAProxy to serve Ingresses and Gateways. The user's computer downloads it from Debian's archive.
-The "fleet" is the set of hosts that `orchestra fleet` manages.
+A node needs HAProxy to serve Ingresses and Gateways. A "suitable" one is version 2.4 or newer, and is built
+with OpenSSL and PCRE. The user's computer downloads HAProxy from Debian's archive, and caches it on disk.
 `show_step` replaces a host's progress line on the terminal, and `show_note` prints a line that stays.
 """
 
@@ -15,7 +15,7 @@ from orchestra.hosts.services.layout import AGENT
 
 
 async def ensure_haproxy(bundles: BundleBuilder, remote: RemoteHost, *, dry_run: bool = False) -> None:
-    """Gives a node Debian's newest HAProxy, if it has no suitable one or has an older one from the fleet.
+    """Gives a node Debian's newest HAProxy, if it has no suitable one or got an older one from this function.
 
     `bundles` prepares the archives that are sent to hosts, and `releases` installs them there.
     A cluster works without HAProxy, so a failure is only a warning. Raises: Unreachable if SSH fails.
@@ -23,7 +23,8 @@ async def ensure_haproxy(bundles: BundleBuilder, remote: RemoteHost, *, dry_run:
     # Only hosts with the role AGENT are nodes.
     if AGENT not in remote.host.roles:
         return
-    # The name of the HAProxy that the fleet has installed on the host earlier, or "" if there is none.
+    # The name of the HAProxy archive that an earlier call has installed on the host, or "" if there is none.
+    # The name changes with the versions of the Debian packages in the archive.
     installed = ""
     try:
         installed, version_outputs = await releases.find_haproxies(remote.shell)
@@ -35,7 +36,7 @@ async def ensure_haproxy(bundles: BundleBuilder, remote: RemoteHost, *, dry_run:
             remote.show_note("would look for a newer HAProxy" if installed else "would get HAProxy")
             return
         # `part` is an archive with HAProxy for the architecture of the host's user space. If the download
-        # fails, a host that has none yet gets an older one from the cache.
+        # fails, a host that has none yet gets the last one that the user's computer has cached.
         part = await bundles.haproxy(remote.facts.user_arch, may_be_old=not installed)
         if part.name != installed:
             remote.show_step("copying HAProxy")

@@ -2,8 +2,8 @@
 
 A "fleet" is a set of hosts that Orchestra manages over SSH. Its "inventory", the list of its hosts, is saved
 in `fleets/NAME.yaml` beside the client configuration, so that later commands need not name the hosts. The
-client configuration also gets a context of that name, as in a kubeconfig, with the masters' addresses, the
-cluster's CA certificates ("authorities") and an administrator's token.
+client configuration also gets a context of that name, as in a kubeconfig, with the addresses of the masters
+(control plane servers), the cluster's CA certificates ("authorities") and an administrator's token.
 
 A `FleetOperation` is one run of a fleet command, and its `cluster` runs `orchestra` commands over SSH on a
 master's host. Each of its `remotes` is one host: `host` is its entry in the inventory, and `installed`
@@ -96,7 +96,9 @@ class SavedFleet:
         for each in remotes:
             each.show_step("checking")
         await fleet.inspect()
-        # For each host that has moved: the index at which it answers now, and the index of its saved entry.
+        # `remotes` and `self.hosts` are in the same order. For each host that has changed its address, this
+        # maps the index of the entry with its new address to the index of its saved entry. `host.name` is the
+        # node name in the inventory, and `installed.name` the one that was found at the entry's address.
         moved = find_moved_hosts(
             [host.name for host in self.hosts], [each.installed.name for each in remotes]
         )

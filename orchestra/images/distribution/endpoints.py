@@ -1,7 +1,7 @@
 """Describes how to reach one server of an image registry, and with which credentials.
 
 `registries.py` creates endpoints for external registries and their mirrors, and `master_endpoint` for the
-masters' built-in registry. `session.py` connects to them.
+registry that is built into the masters (the control plane servers). `session.py` connects to them.
 """
 
 import base64
@@ -41,6 +41,7 @@ class RegistryEndpoint:
     url: str
     # Credentials that are sent when the server asks for them.
     login: Login | None = None
+    # The CAs to trust and the client certificate, for an https URL. None means the machine's CAs.
     tls: Tls | None = None
     # Whether the server's TLS certificate is verified.
     verifies: bool = True

@@ -88,13 +88,14 @@ async def _fetch_keys(settings: MasterSettings, keys: MasterKeys) -> None:
     """Fetches the cluster's cryptographic keys and saves them.
 
     It authenticates with the join string, which the user supplies. That has a token, and the public key of
-    the cluster's certificate authority (`pin`). Without a join string, it relies on the other master trusting
-    local programs of the same user.
+    the cluster's certificate authority (`pin`). Without a join string it sends no credentials, which a master
+    accepts only from a process on its own machine that runs as root or as the master's Unix user.
     """
     join = settings.join_string
     credentials = Credentials(pinned_authority(join.pin), token=join.token) if join else Credentials()
     async with Client(",".join(settings.join), retry_seconds=JOIN_SECONDS, credentials=credentials) as client:
         try:
+            # The response has the keyring, and `adopt` puts it into `keys`.
             keys.adopt(
                 await _warn_if_slow(
                     client, client.join_master(settings.name, keys.public_key, timeout=JOIN_SECONDS)

@@ -1,16 +1,17 @@
 """Treats a zero value and an unset field as equal wherever Kubernetes does.
 
 All fields of our protobuf messages distinguish unset from zero. Go's structs do so only for pointers; we call
-their other fields plain. Go clients send `workingDir: ""` and `resources: {}` whatever they have read, and to
-Kubernetes these mean the same as no value. So one object has many equivalent forms.
+their other fields plain. Go clients send `workingDir: ""` and `resources: {}` even if the object lacked them,
+and to Kubernetes these mean the same as no value. So one object has many equivalent forms.
 
 `clear_zeros` gives the body of a REST request its shortest form. The store may hold any form, because our
 gRPC API keeps what it is sent. So `keep_form` gives an update the stored form of everything that it does not
 change, and later steps can compare with `==`. `same` compares messages regardless of their forms.
 
-A `Schema` describes the fields of a message type, and its `direct` has the message's own protobuf fields by
-number. A field's `Shape` is the kind of value that it has in JSON; RAW stands for arbitrary JSON. Only a
-field that holds an ordinary message has a `schema`. A list's `merge_key` is its patchMergeKey in Kubernetes.
+A `Schema` describes the fields of a message type, and its `direct` has the protobuf fields by number. A
+field's `Shape` is the kind of value that it has in JSON; RAW stands for arbitrary JSON. A field has a
+`schema` only if its value is a message that JSON shows field by field, unlike a time or a quantity. It is
+`required` if Kubernetes' OpenAPI schema says so. A list's `merge_key` is its patchMergeKey in Kubernetes.
 """
 
 from collections.abc import Callable

@@ -1,9 +1,12 @@
 """Computes the managed fields after a create, an update or a patch, that is, any write but an apply.
 
 The write's field manager becomes the owner of the fields that it changes, and their previous owners lose
-them. `recording` calls this module. *Entries* are the parsed metadata.managedFields. A `WriteScope` describes
-the write: its manager, its subresource, its API version (`form`) and its Unix time (`seconds`). A
-`VersionForm` is one API version of the object's kind, and its "layout" says how its fields are merged.
+them. `recording` calls this module. *Entries* are the parsed metadata.managedFields, as a dict whose key is
+an `Owner`: the manager, operation, API version and subresource. A `WriteScope` describes the write: its
+manager, its subresource, its API version (`form`) and its Unix time (`seconds`).
+
+A `VersionForm` is one API version of the object's kind. Its `message` is that version's protobuf class,
+`from_stored` converts a stored object to it, and its "layout" says how its fields are merged.
 
 A `Schema` describes how a protobuf message maps to JSON, and `direct` has its `Field`s by number. A field is
 `always_written` if Kubernetes' JSON has it even when it is unset, and `atomic` if one manager owns its whole
@@ -104,6 +107,7 @@ def _shorten_atomic_lists(old_value: Any, new_value: Any) -> tuple[list[Any], li
     For an atomic list it only matters whether it has changed, and not how.
     """
     if len(old_value) != len(new_value):
+        # Lists of one and of two items differ, whatever the items are.
         return old_value[:1], new_value[:1] * 2
     pairs = [(left, right) for left, right in zip(old_value, new_value, strict=True) if left != right]
     return [left for left, _ in pairs], [right for _, right in pairs]

@@ -4,7 +4,8 @@ The API server calls it for the kinds of admissionregistration.k8s.io. CustomRes
 conversion webhooks) and APIServices reuse the rules for client configurations and Service references.
 
 A `path` is a field's path in error messages, and `with_paths` pairs each item of a list with its path. Each
-function in `names` checks one syntax, and returns an error message or None.
+function in `names` checks one syntax, and returns an error message or None. `errors.check_required` and
+`check_not_empty` report a value that fails their check, and return whether it has passed.
 """
 
 from collections.abc import Iterable, Sequence

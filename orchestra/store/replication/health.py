@@ -22,7 +22,7 @@ LEADERLESS_SECONDS: Final = 0.5
 # and the leader may be far away.
 BEHIND_SECONDS: Final = 1.0
 
-# The reasons of a MemberCondition. They are also the reasons of Events.
+# The reasons of a MemberCondition. They are also the reasons of the Kubernetes Events that report them.
 DISK_FULL: Final = "DiskFull"
 DISK_HANGS: Final = "DiskHangs"
 SLOW_DISK: Final = "SlowDisk"

@@ -12,8 +12,9 @@ connection. The masters announce a large cluster by sending its keep-alive setti
 
 `MasterChooser` decides which master to try next. Its `on_*` methods tell it what has happened, and those for
 failures, refusals and redirects return how many milliseconds to wait first. `MasterDialer` opens the
-connections. It may find a "replacement" connection for the next stream while the current stream is open. The
-old connection is then "retired": it stays open until the leader has accepted the new session.
+connections. If the current master goes silent or only relays, it looks for a "replacement" connection for the
+next stream while the current stream is open. The old connection is then "retired": it stays open until the
+leader has accepted the new session.
 """
 
 import asyncio
@@ -56,16 +57,17 @@ _WELCOME_TIMEOUT_S = 5.0
 class MasterSession:
     """Keeps one stream open to the leading master. The caller runs `run` as a task.
 
-    masters: the configured addresses. stored_masters: more addresses, which an earlier agent has stored.
+    masters: the configured addresses.
+    stored_masters: more addresses, which an earlier agent process on this node has stored.
     handler: builds the messages that describe the node, and handles those that the master sends.
     on_unauthorized: is called when a master rejects the node's credentials.
     dial: connects to a master's address.
     wait_until_silent: returns once a master has stopped answering pings.
-    has_streams: returns whether the connection also carries logs or exec, which a switch of masters would
-    end.
+    has_streams: returns whether calls for logs or exec are open on the connection, besides the session's
+    stream. A switch of masters would end them.
     registration: records what the masters last answered to the agent's registration and heartbeats.
-    wall_ns: the clock of the agent's timestamps. Each message carries its time, so that the master can
-    translate timestamps to its own clock.
+    wall_ns: the clock of the agent's timestamps. Each message carries the time at which it is sent, so that
+    the master can translate timestamps to its own clock.
     """
 
     def __init__(
@@ -135,7 +137,10 @@ class MasterSession:
         self._requests.wake.set()
 
     def replace_stream(self) -> None:
-        """Replaces a working stream, after telling the master to wait for the next one."""
+        """Ends the stream and opens a new one at the same master, as when the node's labels have changed.
+
+        A Goodbye message first tells the master to wait for the new stream.
+        """
         self._requests.replace = True
         self._requests.wake.set()
 
@@ -143,7 +148,7 @@ class MasterSession:
         """Requests the node's lease with a heartbeat now, and keeps renewing it.
 
         This is no Lease object, but the leader's promise not to replace the node's pods for a time. Pods that
-        must never run twice run only while the node holds it (see `registration.py`).
+        must never run on two nodes at once run only while the node holds it (see `registration.py`).
         """
         self.registration.lease_wanted = True
         self._requests.request_heartbeat()
@@ -193,7 +198,7 @@ class MasterSession:
             # The generated stub does not describe the calls of our own RPC layer.
             open_session: Any = connection.stub.Session
             call = open_session(metadata=self._metadata())
-            # The connection cancels these calls when it is closed or reused.
+            # The connection cancels everything in `calls` when it is closed or reused.
             connection.calls.append(call)
             stream = SessionStream(self._context, connection, call)
             wait_ms = await self._register(stream, connection)
@@ -208,7 +213,8 @@ class MasterSession:
         finally:
             self._connected = False
             self.stub = None
-            # The master has named pods whose usage it needs for autoscalers. That list ends with the stream.
+            # `follow_loads` sets the pods whose CPU and memory usage the node reports for autoscalers. The
+            # master's list of them is valid only for this stream, so clear it.
             if stream is not None and stream.was_asked_for_loads:
                 self._handler.follow_loads(())
             await connection.close()

@@ -1,9 +1,10 @@
 """The node's copy of its NetworkPolicies, and the matching of pods against them. It does no I/O.
 
-The master that runs the controllers resolves each peer selector of a rule into a *group*: an id and the
-addresses of the selected pods. It sends a node the policies that select its pods, and their groups. Each
-update is an `agent.Order`, whose `object.policy` is a serialized `wire.Piece`: a policy, a whole group, or
-some members of a group (see policies_v1.proto). `enforcer.py` applies them here.
+The control plane resolves each peer selector of a rule into a *group*: an id and the addresses of the
+selected pods. It sends a node the policies that select the node's pods, and their groups. Each update is an
+`agent.Order`, whose `object.policy` is a serialized `wire.Piece`: a policy, a whole group, or some members of
+a group (see policies_v1.proto). If the order's `removed` is set, that piece is to be deleted. `enforcer.py`
+passes the updates to `PolicyCatalog.apply`.
 
 A *target group* is a group whose members have a protocol and a port as well as an address. Egress rules use
 it for named ports, whose numbers differ between the destination pods.
@@ -43,7 +44,11 @@ _Name = tuple[str, str]
 
 
 class CompiledRule(NamedTuple):
-    """One ingress or egress rule. It allows its ports to its peers, and also the members of its targets."""
+    """One ingress or egress rule.
+
+    It allows traffic on `ports` and `named_ports` from or to `peers`. It also allows traffic to each member
+    of the groups in `targets`, on that member's own protocol and port.
+    """
 
     # Each is ANY_PEER, a group's id, or the text of the ipBlocks. See `Peer`.
     peers: tuple[str, ...]
@@ -70,7 +75,7 @@ class CompiledPolicy:
 
 
 class PodPolicies(NamedTuple):
-    """Everything that determines a pod's allowed traffic. Pods with equal values share their computation."""
+    """Everything that determines a pod's allowed traffic. `model.py` uses it as a key to cache the result."""
 
     # The policies that select the pod. It is never empty.
     policies: frozenset[CompiledPolicy]

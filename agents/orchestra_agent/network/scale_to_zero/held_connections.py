@@ -1,8 +1,8 @@
 """Holds the TCP connections that a proxy has accepted for a Service that is scaled to zero.
 
-Such a Service is *asleep*, and *waking* it means asking the master that runs the controllers to scale its
-workload up. Two proxies use this module: the agent's own, which serves Services where nftables rules cannot,
-and the part of the HTTP ingress proxy that holds requests. Each has one `HeldConnections`, and one
+Such a Service is *asleep*, and *waking* it means asking the control plane to scale its workload up. Two
+proxies use this module: the one in the node daemon, which serves Services where nftables rules cannot, and
+the part of the HTTP ingress proxy that holds requests. Each has one `HeldConnections`, and one
 `ConnectionGate` for each port of a Service that can sleep.
 
 Nothing is read from a held connection, so its bytes wait in the kernel's buffer and at its client.
@@ -52,7 +52,10 @@ class HeldConnections:
         return len(self._held)
 
     async def wait(self, gate: "ConnectionGate", descriptor: int) -> bool:
-        """Waits until the gate releases a socket. Returns False at a limit, or if its client has gone."""
+        """Waits until the gate releases a socket, and returns True.
+
+        Returns False if too many connections are held, if `hold_s` has passed, or if the client has gone.
+        """
         if not self._make_room(gate.service):
             return False
         loop = asyncio.get_running_loop()
@@ -116,7 +119,8 @@ class ConnectionGate:
 
     1. `is_asleep`: the port has no endpoint, and a new connection wakes the Service.
     2. `is_shut`: there are endpoints, but they still refuse connections, because a pod without a readiness
-       probe is ready before it listens. The gate probes them, and calls `opened` when one no longer refuses.
+       probe is ready before it listens. The gate probes them, and calls `opened` when one no longer refuses,
+       or after `hold_s`. This state is skipped if no connection is held.
     3. `holds`: the gate waits for the proxy to call `release`, once the proxy itself can reach the endpoints.
     4. Open: connections bypass the gate.
 

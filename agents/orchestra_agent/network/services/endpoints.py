@@ -54,8 +54,8 @@ class ProxyRoute:
     addresses: frozenset[Address]
     # How long a client stays with its endpoint; 0 without session affinity.
     affinity_seconds: int = 0
-    # False while the proxy must not listen, because a pod in the node's network needs the port itself. The
-    # route then only forwards the connections that were held while the Service was asleep.
+    # False while the proxy must not listen, because a pod that shares the node's network namespace needs the
+    # port itself. The route then only forwards the connections that were held while the Service was asleep.
     listens: bool = True
 
 
@@ -96,7 +96,8 @@ def routes_of(
         ports = node_ports(service)
     routes = []
     for proxy_port, port in ports:
-        # A port with its own host stands in for the cluster IP. A port without a host is a node port.
+        # A `host` is a loopback address that replaces the cluster IP on this node. Without one, the port is a
+        # node port.
         policy = spec.internalTrafficPolicy if proxy_port.host else spec.externalTrafficPolicy
         is_local = policy == "Local"
         addresses = endpoints_of(port, slices, node, zone=zone, local_only=is_local, offline=offline)
@@ -129,8 +130,8 @@ def endpoints_of(
     The EndpointSlice controller has already applied `publishNotReadyAddresses` to the conditions.
 
     `node` and `zone` are this node's name and zone. `local_only` means that the traffic policy is Local.
-    `offline` means that the objects were loaded from this node's disk, so readiness may have changed since.
-    A port without any ready endpoint then uses the unready endpoints.
+    `offline` means that the objects were loaded from this node's disk, and the control plane has not
+    confirmed them yet. Readiness may have changed, so a port without a ready endpoint uses the unready ones.
     """
     name_and_protocol = (port.name, port.protocol or "TCP")
     # A Service that scales to zero holds connections for its next pod, which is safer than sending them to a

@@ -4,11 +4,15 @@
 `readAppsV1NamespacedDeploymentStatus`: a verb, the group, the version, and a subject that names the resource.
 `major` is the version of OpenAPI, 2 or 3. The module does no I/O.
 
-A `RestRoute` is a resource or a subresource, with a `name` such as `pods` or `pods/log`. Its `handlers` are
-by verb, and one for ANY_VERB handles all verbs. Its `message` is None if its bodies are not API objects.
-Otherwise its `type`, a `BodyType`, has their apiVersion, kind and protobuf class. Its `kind_api_version` is
-set if that apiVersion differs from the path's, as for a Scale. Its `resource` describes the stored kind, if
-there is one. It `is_stream` if its requests are long-running.
+A `RestRoute` is a resource or a subresource, with a `name` such as `pods` or `pods/log`. Its other fields:
+
+- `handlers` are by verb, and one for ANY_VERB handles all verbs.
+- `message` is None if the bodies are not API objects. Otherwise `type`, a `BodyType`, has their apiVersion,
+  kind and protobuf class.
+- `kind_api_version` is set if that apiVersion differs from the path's, as for a Scale.
+- `resource` describes the stored kind, if there is one.
+- `is_stream` is true if the requests are long-running.
+- `allows_path_suffix` is true if the path may go on after the subresource, as in `pods/NAME/proxy/a.html`.
 
 The methods `*_ref` of `Definitions` return a `$ref` to a schema: `kind_ref` for a kind, `list_ref` for a list
 of it, and `fixed_ref` for a predefined schema, such as that of a patch. STATUS is the kind Status.
@@ -161,7 +165,8 @@ def _operation(route: RestRoute, verb_name: str, subject: str, definitions: Defi
     major = definitions.major
     group, _, version = route.api_version.rpartition("/")
     group = (group or "core").removesuffix(".k8s.io").title().replace(".", "").replace("-", "")
-    # Routes such as `pods/exec` and `pods/proxy` carry no object. Kubernetes calls their action "connect".
+    # Routes such as `pods/exec` and `pods/proxy` carry no object, and have a kind such as PodExecOptions.
+    # Kubernetes calls their action "connect".
     is_connection = route.message is None and route.kind.endswith("Options")
     id_prefix = "connect" if is_connection else verb.id_prefix
     subject = f"{verb.method.title()}{subject}" if is_connection else subject

@@ -1,8 +1,8 @@
 """Starts the ACME client (`acme_process`) as a child process, and calls its methods.
 
-`acme_orders.py` uses it on the leading master (the one that runs the controllers) to order TLS certificates
-from an ACME server such as Let's Encrypt. The client is a separate process because its library blocks, and
-its memory would otherwise stay in the master.
+`acme_orders.py` uses it on the leading master (the control plane server that runs the controllers) to order
+TLS certificates from an ACME server such as Let's Encrypt. The client is a separate process because its
+library blocks, and its memory would otherwise stay in the master.
 
 Each call is one line of JSON on the child's standard input, and its answer is one line on the child's
 standard output. In error messages, "it" is the ACME server: the caller puts the server's name in front.
@@ -26,7 +26,7 @@ class AcmeError(Exception):
     status: the HTTP status of the server's last response, or 0.
     retry_after: the seconds from that response's Retry-After, or 0.
     is_over: the order has ended without a certificate, and cannot be resumed.
-    hosts: the error of each of the certificate's host names that has caused the failure.
+    hosts: maps each host name that has caused the order to fail to its error message.
     """
 
     def __init__(

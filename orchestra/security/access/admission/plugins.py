@@ -1,9 +1,11 @@
 """The admission plugins that depend on the caller: node restriction, RBAC escalation, limits and warnings.
 
 `master/security.py` installs them in the `ObjectStore` that serves the APIs. They find the caller in the
-context variable `CALLER`. The `Gate` is the master's access control, and provides its authorizer, limits and
-audit log. A right is one verb on one resource, expressed as `Attributes`. A user `is_superuser` if it is in
-the group system:masters. Its `node` is the node's name if the user is a node's agent, and otherwise "".
+context variable `CALLER`. The `Gate` is the access control of the master (control plane server), and provides
+its authorizer, limits and audit log. The `EncryptedStore` is the key-value store beneath the `ObjectStore`.
+
+A right is one verb on one resource, expressed as `Attributes`. A user `is_superuser` if it is in the group
+system:masters. Its `node` is the node's name if the user is a node's agent (its kubelet), and otherwise "".
 
 A plugin's class attributes, or its method `wants`, select the writes that it sees. `mutate` runs in the
 mutating phase of admission, and `admit` in the validating phase. `request.run_pure_step` runs a function
@@ -123,7 +125,10 @@ class _CallerPlugin(Plugin[Any]):
 
 
 class AuditedObject(_CallerPlugin):
-    """Adds the written object to the audit record at the level `request`, unless its kind is encrypted."""
+    """Adds the written object to the audit record at the level `request`, unless its kind is encrypted.
+
+    Status updates are left out, except those of a CertificateSigningRequest.
+    """
 
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
         is_routine = subresource == "status" and kind is not CERTIFICATE_SIGNING_REQUEST
@@ -162,6 +167,7 @@ class NodeRestriction(_CallerPlugin):
             if owner is None:
                 raise not_found(NODE.resource, node)
             expected = owner.metadata.uid
+            # `write_refusal` has checked that this is a mirror pod, whose only owner is the Node.
             given = request.obj.metadata.ownerReferences[0].uid
             if given != expected:
                 raise request.forbidden(f"node {node} UID mismatch: expected {expected} got {given}")
@@ -191,7 +197,10 @@ class RightToCreate(_CallerPlugin):
 
 
 class CallerObjectLimit(_CallerPlugin):
-    """Enforces --caller-objects, the limit on objects and replicas, for callers other than cluster-admins."""
+    """Enforces --caller-objects for callers other than cluster-admins.
+
+    It limits the number of objects of one kind in one namespace, and the replicas of one workload.
+    """
 
     subresources = ("", "scale")
 
@@ -273,8 +282,8 @@ class NoEscalation(_CallerPlugin):
     ) -> None:
         """Raises Forbidden unless the user holds every right that `rules` grant."""
         held = list(self._gate.authorizer.rules_of(user, new.metadata.namespace))
-        # Skip the rules that the user holds verbatim. Operators add rules to the role `admin`, which can then
-        # exceed _RIGHTS_MAX, and its holders must still be able to bind it.
+        # Skip the rules that the user holds verbatim. Add-ons aggregate their rules into the role `admin`,
+        # which can then exceed _RIGHTS_MAX, and its holders must still be able to bind it.
         same_rules = {rule.SerializeToString() for rule in held}
         others = (rule for rule in rules if rule.SerializeToString() not in same_rules)
         granted = list(islice(expand_rules(others), _RIGHTS_MAX + 1))

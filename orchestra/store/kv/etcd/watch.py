@@ -25,7 +25,8 @@ from orchestra.store.mvcc.model import Event
 
 log = get_logger("store.etcd.watch")
 
-# The size of the history in memory; older events are read from etcd.
+# The limits of the history in memory; older events are read from etcd. Once it has more than twice
+# RECENT_EVENTS events, it is cut back to about RECENT_EVENTS.
 RECENT_EVENTS: Final = 4096
 RECENT_VALUE_BYTES: Final = 16 * 1024 * 1024
 # The shared stream moves to another etcd member if it delivers nothing for this long, although the responses
@@ -95,9 +96,11 @@ class EtcdWatches:
         self.hub = WatchHub(self.recent)
         self.open_stream = open_stream
         self._newest_revision = newest_revision
-        # Set when a response shows a newer revision, when the shared stream advances, and when it is open.
+        # Set when any response from etcd shows a newer revision.
         self._saw_newer_revision = asyncio.Event()
+        # Set when the shared stream has advanced `recent.revision`.
         self._stream_advanced = asyncio.Event()
+        # Set once the shared stream has been opened for the first time.
         self._ready = asyncio.Event()
         self._stream: ChangeStream | None = None
         # Ordered sets: the watches that wait for a bookmark, and all watches that are not closed.
@@ -188,7 +191,7 @@ class EtcdWatches:
 
 
 class EtcdWatch:
-    """One watch, for one reader; implements `Watch`. It buffers at most one response of etcd."""
+    """One watch, for one reader; implements `contract.Watch`. It buffers at most one response of etcd."""
 
     def __init__(self, watches: EtcdWatches, key: bytes, range_end: bytes, start: int, prev_kv: bool) -> None:
         self.key = key
@@ -266,7 +269,10 @@ class EtcdWatch:
             self._hub_watch.request_progress()
 
     def wake(self) -> None:
-        """Interrupts a reader that is catching up, so that it notices that the store is closed."""
+        """Interrupts a reader that is catching up, after the store was closed.
+
+        The stream then tries to reconnect, finds the store closed, and raises StoreUnavailable.
+        """
         if self._stream is not None:
             self._stream.restart()
 

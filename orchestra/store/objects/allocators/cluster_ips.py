@@ -1,8 +1,8 @@
 """Allocates cluster IPs to Services, for the admission plugin that runs when a Service is written.
 
 Each allocated address is recorded as an IPAddress object. The allocator writes nothing itself. It returns
-"reservations", which create and delete these objects in the transaction that writes the Service. A
-`ReservationSet` takes the records to create, and then the operations that delete others.
+"reservations", which create and delete these objects in the transaction that writes the Service. The first
+argument of a `ReservationSet` has the objects to create, and the second the operations that delete objects.
 
 Addresses come from the ServiceCIDRs. The one named `kubernetes` (the constant KUBERNETES) also records the
 cluster's other ranges, such as the pod CIDRs, and `ranges_of` reads them from it. An address is "held" if it
@@ -118,6 +118,7 @@ class ClusterIpAllocator:
             ranges = ranges_of(cidrs[KUBERNETES])
             networks = service_networks(cidrs.values())
             errors = FieldErrors()
+            # This fills in spec.ipFamilies and spec.ipFamilyPolicy, and reports families without a range.
             rules.set_families(errors, new, networks)
             for index, address in enumerate(rules.addresses_of(new)):
                 if address in held:
@@ -159,7 +160,8 @@ class ClusterIpAllocator:
         if spec.clusterIP != HEADLESS:
             spec.ClearField("clusterIP")
             spec.clusterIPs[:] = kept
-        # No user is there to correct a stored Service, so it gets the families that the cluster has.
+        # No user is there to correct a stored Service, so errors are ignored. It gets the IP families for
+        # which the cluster has a range.
         rules.set_families(FieldErrors(), service, networks)
         return ReservationSet(await self._assign_addresses(service, held, ranges, networks))
 
@@ -199,8 +201,8 @@ class ClusterIpAllocator:
             spec.clusterIPs.append(address)
             if address not in held:
                 record = encode_for_storage(self._prepare_create(rules.build_ip_address(service, address)))
-                # If another write takes the address first, a user who has named it gets this error. With
-                # None, the write is retried with a new choice.
+                # If another write takes the address first, a user who has named it gets this error. For a
+                # randomly chosen address `conflict_error` is None, and the write is retried with a new one.
                 conflict_error = (
                     partial(self._already_allocated_error, service, index) if family in named else None
                 )

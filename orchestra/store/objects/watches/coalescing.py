@@ -2,7 +2,7 @@
 
 Of the masters (the control plane servers), only the leader runs the controllers. The others keep their
 informers filled, so that they can take over quickly. They need only the last state of each object, whereas a
-pod is written three times within moments of its creation.
+new pod is written several times within moments, such as when it is created and when it is bound to a node.
 """
 
 import asyncio

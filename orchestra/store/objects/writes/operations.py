@@ -7,8 +7,8 @@ A request has the new object `obj`, the stored object `old`, and `removes`, whic
 the object from the store. A write is "strict" if its caller sets `write_options.strict`, as the REST API
 always does. It is validated exactly as in Kubernetes, with the additional rules of the module `strict`. Other
 writes, such as those through Orchestra's own gRPC API, get only a warning for some mistakes that earlier
-releases accepted. Managed fields are stored in a compressed form, a "pack", which `prepare` puts into the
-object.
+releases accepted. Managed fields are stored in a compressed form, a "pack". The request has the new pack in
+`packed_managed_fields` before `prepare` runs, which puts it into the object.
 
 Source: the generic registry of Kubernetes' API server (k8s.io/apiserver/pkg/registry).
 """
@@ -37,7 +37,7 @@ from orchestra.store.objects.writes.commit import Committer, WriteConflict, Writ
 
 
 class WriteRequest(Request[ObjectT_co]):
-    """An admission request, extended with the steps of a write that do not depend on other objects."""
+    """An admission request, extended with the steps of a write that read no other object from the store."""
 
     __slots__ = ()
 
@@ -95,7 +95,8 @@ class WriteRequest(Request[ObjectT_co]):
 
     def _view_violations(self) -> list[Violation]:
         """Returns the violations that apply only in the request's API version, such as events.k8s.io/v1."""
-        # `version` is None for the stored version. Its `view` converts between it and the stored version.
+        # `version` is the API group and version of the request, or None if that is the stored version.
+        # `version.view` converts objects between the two, and has the extra validation rules.
         version = self.write_options.view
         return [] if version is None or version.view is None else version.view.violations(self.obj, self.old)
 
@@ -244,5 +245,6 @@ class DeleteWrite(WriteRequest[ObjectT_co]):
             options = strict.delete_options(self.old, options, self.write_options.warn)
         plan = lifecycle.plan_delete(self.obj, options, now_ns)
         self.removes = plan.remove
+        # `plan.updated` is the object marked as terminating, or None if there is no change to store.
         self.obj = plan.updated or self.obj
         return plan.remove or self.obj != self.old

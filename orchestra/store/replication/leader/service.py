@@ -97,6 +97,7 @@ class LeaderService:
     async def _execute(self, request: pb.Ask) -> pb.Answer:
         """Executes a request. Raises: NotLeader, LeaseNotFound, MembershipRefused, StoreUnavailable."""
         housekeeping = self._require_housekeeping()
+        # The fields `keep_alive` and `remaining` are lease ids.
         match request.WhichOneof("question"):
             case "keep_alive":
                 return pb.Answer(number=await self.keep_alive(request.keep_alive))
@@ -129,8 +130,9 @@ class LeaderService:
         Raises: NotLeader, LeaseNotFound, StoreUnavailable.
         """
         housekeeping = self._require_housekeeping()
-        # This records when a majority last confirmed the leadership (`asked_at`). `covers(now)` is true if
-        # that was so recently that the renewal also holds under any later leader.
+        # `confirmation.asked_at` is a time after which a majority has confirmed the leadership. Any later
+        # leader starts its lease timers after that time, and adds a margin to them. `covers(now)` is true
+        # while `now` is within that margin of `asked_at`, so that no later leader expires the lease early.
         confirmation = housekeeping.confirmation
         now = confirmation.now()
         # The renewal needs no read barrier if the leadership was confirmed a moment ago. But all committed

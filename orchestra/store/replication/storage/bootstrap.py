@@ -1,7 +1,8 @@
 """Computes the ids and the initial membership for a new cluster, like etcd's `--initial-cluster`.
 
-A master uses this at its first start, and so does the restoring of a backup. The result is written to the new
-data directory of the master's Raft member. Peer addresses are those at which members reach each other.
+A master (control plane server) uses this at its first start, and so does the restoring of a backup. The
+result is written to the new data directory of the master's Raft member. Peer addresses are those at which
+members reach each other.
 """
 
 import secrets

@@ -59,7 +59,10 @@ class RuntimeApiClient:
         self._version = version
 
     async def stamp(self) -> str | None:
-        """Returns the newest worker's stamp, or None if no HAProxy runs. Raises: ProxyError."""
+        """Returns the newest worker's stamp, "" if it has none, or None if no HAProxy runs.
+
+        Raises: ProxyError.
+        """
         try:
             reply = await self._ask(ADMIN_SOCKET, f"get map routes.map {STAMP_KEY}", _REPLY_SECONDS)
         except (FileNotFoundError, ConnectionError):
@@ -85,7 +88,10 @@ class RuntimeApiClient:
         return {name: (int(current), int(total)) for name, current, total in found}
 
     async def old_workers(self) -> tuple[int, set[tuple[str, int]]]:
-        """Returns the number of reloads, and the old workers' endpoints. Raises: ProxyError, OSError."""
+        """Returns the number of reloads, and the endpoints at which an old worker has a request.
+
+        Raises: ProxyError, OSError.
+        """
         async with _answered_within(_REPLY_SECONDS):
             processes = await self._processes()
             listings = [await self._ask(MASTER_SOCKET, f"@!{pid} show servers conn") for pid in processes.old]
@@ -198,7 +204,7 @@ def short_path(folder: Path, name: str) -> Iterator[str]:
 
 
 def _busy(listed: str) -> set[tuple[str, int]]:
-    """Returns the servers in a reply to `show servers conn` that have a connection in use."""
+    """Returns the endpoints in a reply to `show servers conn` that have a connection in use."""
     # The columns are the name, the ids, the address, the port, a dash, the purge delay and `used_cur`.
     found = re.findall(r"^\S+ \S+ (\S+) (\d+) - \d+ [1-9]", listed, re.MULTILINE)
     return {(address, int(port)) for address, port in found}

@@ -39,7 +39,7 @@ _FAILURES_KEY: Final = "validation.policy.admission.k8s.io/validation_failure"
 _REPORTED_MAX: Final = 64
 # `Attributes.lookup` reads an object from a cache, and adds a precondition to the write's transaction: that
 # the object is still unchanged. A transaction's size is limited, so once a write has this many preconditions,
-# further parameter objects are read from the store instead.
+# further parameter objects are read from the store instead. `Attributes.lookup_request` is that write.
 _PRECONDITIONS_MAX: Final = 32
 
 
@@ -51,7 +51,7 @@ class PolicyReview:
     """The evaluation of all policies for one request.
 
     The first denial refuses the request, but only in `finish`, so that later policies can still warn and
-    audit.
+    audit. `objects` is the API server's object storage, from which the policies' parameter objects are read.
     """
 
     def __init__(self, attributes: Attributes, objects: ParameterSource) -> None:
@@ -68,8 +68,8 @@ class PolicyReview:
         attributes = self._attributes
         param_kind = policy.spec.paramKind
         if param_kind.kind and attributes.kinds.named(param_kind.apiVersion, param_kind.kind) is None:
-            # A master that has just started may not know the kind yet. `defined` tracks the custom kinds, so
-            # wait until it has seen all CustomResourceDefinitions.
+            # An API server that has just started may not know the kind yet. `defined` tracks the custom
+            # kinds, so wait until it has seen all CustomResourceDefinitions.
             await self._objects.defined.catch_up()
         params_form = attributes.kinds.named(param_kind.apiVersion, param_kind.kind)
         if policy.spec.HasField("paramKind") and params_form is None:
@@ -85,6 +85,7 @@ class PolicyReview:
         evaluate = partial(Evaluation.verdict, spec=policy.spec)
         for binding in policy.bindings:
             # Both the rules and the label selectors of the binding's matchResources have to match.
+            # `matching_form` returns None if the rules do not.
             if not (
                 binding.match.matching_form(attributes) and await binding.match.selectors.matches(attributes)
             ):

@@ -1,21 +1,24 @@
 """Plans the *task* in progress on a volume: a move, a restore, a snapshot or a failover.
 
 The module `planner` calls these pure functions. The task is part of the volume's record (`Copies`), an
-annotation of the PersistentVolume. A user's request has the stage `ASKED`. Once admitted, it passes through
-up to three stages:
+annotation of the PersistentVolume. A user's request has the stage `ASKED`. Once `_admit` has accepted it, it
+passes through up to three stages:
 
 - `COPYING`, while the pods run. A move makes a first, inconsistent copy (a *draft*) on the task's node, and
   a restore copies the snapshot there. A snapshot task consists of this stage only.
 - `STOPPING`: the pods are deleted. A move then copies the changes since the draft.
 - `INSTALLING`: the copy becomes the volume's data on the task's node. Any data that was there is kept as a
-  snapshot. A failover consists of this stage only, with the replica as the copy.
+  snapshot. A failover, which the module `failovers` starts, has only this stage and installs the replica.
 
 During the last two stages the volume is *on hold*, so that no pod starts with it. The removal of a snapshot
-is a task too, and ends when it is admitted. A *chore* (`Cleanup`) is clean-up that a node does later.
+is a task too, and ends when it is accepted. A *chore* (`Cleanup`) is clean-up that a node does later.
 
 The *replica* is a periodic copy of the volume on another node. Volumes that share a pod move together, which
 `move_groups` coordinates. A `Write` step stores the changed record, a `RunJob` step sends commands to the
 nodes' agents (their kubelets), and a `Wait` step lasts until a given time or until something changes.
+
+Besides the task, the record has the `snapshots`, the `chores`, the outcome of the last task (`ended`), the
+existing `replica`, and the `replica_node` to which the next replica is copied.
 
 `observed` is what the controller knows about the volume and the cluster. `observed.node` has the volume's
 data now, and `task.node` is the node on which the task's result will be. `task.name` names the snapshot that
@@ -53,8 +56,9 @@ from orchestra.objects.volumes.copies import COPY_FOLDER, REPLICA, Cleanup, Copi
 from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
-# A task fails after this many consecutive errors that an agent has reported, or failures of any kind.
+# A task fails after this many consecutive errors that an agent has reported.
 AGENT_ERRORS_MAX: Final = 3
+# It also fails after this many consecutive failures of any kind.
 TRIES_MAX: Final = 10
 # How long a task waits for a disconnected node: while the pods still run, and while the volume is on hold.
 NODE_TIMEOUT_NS: Final = 600 * NS_PER_SECOND
@@ -271,7 +275,7 @@ def _is_left_behind(observed: VolumeObserved, task: Task, pod: core.Pod) -> bool
 
 
 def _record_copy(observed: VolumeObserved, copies: Copies, task: Task, result: CopyResult) -> Write:
-    """Records that the copy of the current stage has finished."""
+    """Records that the copying of the current stage has finished."""
     task.problem = ""
     task.summary = f"checksum {result.checksum[:16]}"
     if task.verb == record.SNAPSHOT:
@@ -330,8 +334,9 @@ def _record_install(observed: VolumeObserved, copies: Copies, task: Task, result
         copies.snapshots.append(aside)
         task.summary += f"; the data that was there is snapshot {aside.name}"
     if task.verb == record.RESTORE and task.node == observed.node:
-        # `new_data` counts this replacement of the data in the volume's version annotation. After the cluster
-        # is restored from a backup, that version shows whether a node has a newer state of the volume.
+        # `new_data` increments a counter of data replacements in the annotation orchestra.dev/version. Nodes
+        # save the PersistentVolume too. After the cluster is restored from a backup, that annotation shows
+        # whether a node's saved one is newer than the restored one.
         return replace(
             _succeed(copies, task, "VolumeRestored", f"is restored from {task.name}"), new_data=True
         )
