@@ -35,17 +35,19 @@ if TYPE_CHECKING:
     from orchestra_agent.network.dns.server import DnsServer
     from orchestra_agent.network.load_balancer.announcer import Announcer
 
-# After a start, DNS queries wait up to this long for the control plane to send the Services. The Services on
-# disk lack the latest changes, and a client would believe a wrong NXDOMAIN. glibc's own timeout is 5 s.
+# After a start, DNS queries wait up to this long for the control plane to send the Services. Those that the
+# agent saved to disk before it stopped may be outdated, and a client would believe a wrong NXDOMAIN. glibc's
+# own timeout is 5 s.
 _INITIAL_SYNC_WAIT_SECONDS: Final = 3.0
 
 
 class NetworkServers:
     """Runs the DNS server and the LoadBalancer announcer while the node has a pod network.
 
-    `record_event` records an Event about a Service. The announcer calls `on_peer_silent` when another node
-    seems to have become unreachable, so that the paths to other nodes are probed at once. The "load balancer
-    pool" is the address ranges from which the control plane assigns addresses to LoadBalancer Services.
+    `address` has the node's own IP address, and `record_event` records an Event about a Service. The
+    announcer calls `on_peer_silent` when another node seems to have become unreachable, so that the agent
+    checks at once whether it can reach the other nodes. The "load balancer pool" is the address ranges from
+    which the control plane assigns addresses to LoadBalancer Services.
     """
 
     def __init__(
@@ -65,7 +67,7 @@ class NetworkServers:
         self._rules = rules
         self._record_event = record_event
         self._on_peer_silent = on_peer_silent
-        # The last values for `Announcer.set_can_serve` and `set_pool`, because it may be created later.
+        # The last values for the announcer's `set_can_serve` and `set_pool`, kept for when it is created.
         self._can_serve = True
         self._load_balancer_pool: str | None = None
         # The gateway address of the primary IP family; None while the node has no pod network.
@@ -117,7 +119,7 @@ class NetworkServers:
     async def _forward_dns_port(self, gateway: Ip) -> None:
         """Adds rules that forward port 53 of the gateway, and of kube-dns, to the DNS server's sockets.
 
-        The server itself uses other ports, so that a resolver such as Pi-hole can listen on 0.0.0.0:53.
+        The sockets are not bound to port 53, so that a resolver such as Pi-hole can listen on 0.0.0.0:53.
         """
         ports: dict[int, int] = {}
         sockets = await self._dns_sockets(str(gateway))

@@ -25,8 +25,9 @@ class FolderWatch:
     def __init__(self, folder: Path, changed: Callable[[], None], *, writes: bool = False) -> None:
         """Begins to call `changed` when the folder's entries change.
 
-        With `writes` it is also called after each write to a file. Raises: OSError, as when too many folders
-        are watched.
+        A file that is written counts as changed when it is closed, or with `writes` after each write.
+
+        Raises: OSError, as when too many folders are watched.
         """
         libc = ctypes.CDLL(None, use_errno=True)
         self._fd = libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)

@@ -60,7 +60,7 @@ def peer_socket_owner(
     try:
         owner = _owner_from_netlink(source, destination)
     except OSError:
-        # The kernel, or the sandbox of this service, has no socket diagnostics.
+        # The kernel has no sock_diag, or this process is not allowed to use netlink.
         owner = None
     if owner is None and falls_back_to_proc:
         return _owner_from_proc(source, destination)

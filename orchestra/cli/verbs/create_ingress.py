@@ -52,7 +52,7 @@ def build_ingress(name: str, rules: Sequence[str], default_backend: str = "") ->
             raise UsageError(f"rule {rule[:200]} is invalid and should be in format {_RULE_SYNTAX}")
         host, path, backend, has_tls, secret = parsed.groups("")
         path_type = "Prefix" if path.endswith("*") else "Exact"
-        # `paths_of` returns the paths of the host's rule, and adds that rule if the Ingress has none yet.
+        # `paths_of` returns the paths of the host's entry in `spec.rules`, and adds the entry if need be.
         paths_of(ingress, host).add(
             path=path.removesuffix("*"), pathType=path_type, backend=_parse_backend(backend)
         )

@@ -1,8 +1,8 @@
 """Implements `orchestra diff`, which shows what `orchestra apply` would change, like `kubectl diff`.
 
-It compares each "live" object, as it is stored, with the "merged" object that a server-side dry run of apply
-returns. The exit code is 1 if there are differences, and 2 after an error. The values of Secrets are masked,
-but the output shows which of them would change.
+It compares each "live" object, as it is stored, with the "merged" object that the server returns for a dry
+run of apply. The exit code is 1 if there are differences, and 2 after an error. The values of Secrets are
+masked, but the output shows which of them would change.
 
 A `Session` is one run of a command: its parsed options, its API client and its output.
 """
@@ -88,7 +88,7 @@ async def _diff(session: Session) -> int:
 
 async def _compare(session: Session) -> int:
     applier = await Applier.read(session)
-    # These are the errors from reading the manifests.
+    # `read` has loaded the manifests that -f names into `objects`. These are the errors from reading them.
     session.warn_all(applier.loaded.problems)
     failed = bool(applier.loaded.problems)
     # For each object that would change: its file name, its live YAML and its merged YAML.

@@ -3,7 +3,7 @@
 A *session* is the long-lived gRPC stream from one node's agent to the leader (the master that runs the
 controllers). It begins with the agent's `Register` message, and ends when its `outbox`, the queue of messages
 for the agent, is closed. `hub.AgentHub` adds and removes sessions, and the *feeds*, which send agents the
-changes of objects, look them up. An *instance* is the id of one agent process.
+changes of objects, look them up. An *instance* is a random id that an agent chooses each time that it starts.
 """
 
 from collections.abc import Iterator
@@ -21,7 +21,7 @@ from orchestra.pb import agent_v1_pb2 as agent
 REPLACE_SECONDS: Final = 5.0
 # How long the stream of a killed agent may still appear open while the restarted agent already connects.
 NOTICE_SECONDS: Final = 0.2
-# How many competing instances are remembered for the name of one connected node.
+# A session remembers the instances of at most this many other agents that were refused its node's name.
 COMPETING_INSTANCES_MAX: Final = 16
 
 
@@ -85,7 +85,7 @@ class SessionTable:
         return ""
 
     def is_displaced(self, register: agent.Register) -> bool:
-        """Whether the agent that holds the name has sent a heartbeat since this agent first asked for it.
+        """Whether the agent that holds the name has sent a message since this agent first asked for it.
 
         If so, two machines run under one name. Otherwise the connected agent may be dead.
         """

@@ -29,7 +29,7 @@ from orchestra.hosts.services.layout import AGENT, MASTER
 async def copy_release(bundles: BundleBuilder, remote: RemoteHost) -> str:
     """Copies a release to a host, without switching to it. Returns the release's name.
 
-    `bundles` packs the release for the host's platform, which it reads from `remote.facts`.
+    `bundles` packs the release for the host's platform. `remote.facts` describes the host's machine.
 
     Raises: OrchestraError.
     """

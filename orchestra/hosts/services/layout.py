@@ -23,7 +23,8 @@ FLAG_VARIABLE_PREFIXES = {MASTER: "ORCHESTRA_MASTER_", AGENT: "ORCHESTRA_AGENT_"
 WATCHDOG_SECONDS = 60
 # How long a process may take to become ready. A Raspberry Pi may have a large store to read.
 START_SECONDS = 300
-# How long a process may take to stop. An agent requests more time if its --shutdown-grace-period needs it.
+# How long a process may take to stop. An agent asks the service manager for more time (EXTEND_TIMEOUT_USEC)
+# if its --shutdown-grace-period needs it.
 STOP_SECONDS = 90
 # The limit on open file descriptors (RLIMIT_NOFILE).
 OPEN_FILES_MAX = 1 << 20
@@ -50,7 +51,7 @@ class ServiceLayout:
         self.init_script = root / f"etc/init.d/{name}"
         self.cron = root / f"etc/cron.d/{name}"
         # Only Orchestra's own supervisor, which runs where there is no systemd, uses the remaining files:
-        # its state, its sd_notify socket, and the service's log before and after a rotation.
+        # its state, its sd_notify socket, the service's current log, and the previous, rotated log.
         self.state = root / f"run/{name}.state"
         self.socket = root / f"run/{name}.notify"
         self.log = root / f"var/log/{name}.log"

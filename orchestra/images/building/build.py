@@ -5,11 +5,11 @@ folder that it watches for changes. A folder with a Dockerfile goes to an extern
 Any other source is packed into /app without a container engine, and its Python requirements are installed
 into /app/.packages.
 
-Without a base image, the result runs on top of the node's own files, and so depends on the node's Python and
-C library. The image label `labels.BASE` then has the value `labels.NODE`. A `NodeTarget` (a kind of node) is
-a platform with those two versions. Its `python` is "" if it is unknown or does not matter, and NO_PYTHON for
-a node without Python. One variant of the image is built for each kind. If the variants differ, they are
-joined in an OCI index, from which each node picks its own.
+Without a base image, the image's files are laid over the node's own file system, so the image depends on the
+node's Python and C library. Its label orchestra.dev/base (`labels.BASE`) is then "node" (`labels.NODE`). A
+`NodeTarget` (a kind of node) is a platform, a Python version and a C library. Its `python` is "" if it is
+unknown or does not matter, and NO_PYTHON for a node without Python. One image, a "variant", is built for each
+kind. If the variants differ, they are joined in an OCI index, from which each node picks its own.
 
 An `ImageTree` is a manifest with its `blobs` (the config, then the layers), or an index with its `images`.
 Its `with_target` sets the kind of node for which an index lists it. `settings` is the `config` member of an
@@ -56,7 +56,7 @@ _PACKAGES: Final = "app/.packages"
 # The platform of an image that runs anywhere. Its config has to name an architecture, but nodes choose by the
 # index only.
 _ANY_PLATFORM: Final = Platform("linux", "unknown")
-# The annotation of an index whose platforms were chosen by the cluster's nodes, and not by the user.
+# The annotation of an index that was built for the platforms of the cluster's nodes, as the user named none.
 _FOR_NODES: Final = {labels.BUILT_FOR: labels.NODES}
 
 
@@ -71,7 +71,7 @@ class Recipe(NamedTuple):
     # The version of Python on the nodes, such as "3.12".
     python: str = ""
     base: ImageTree | None = None
-    # Whether `base` comes from the masters' built-in registry, whose labels are trusted.
+    # Whether `base` comes from the control plane's built-in registry. Only then is its `labels.BASE` kept.
     base_is_from_masters: bool = False
     # The program that builds the folder's Dockerfile: "" for any, or NO_BUILDER to ignore that file.
     builder: str = ""
@@ -93,8 +93,8 @@ class BuildReport(NamedTuple):
     command: Sequence[str]
     # The kinds of nodes that the image was built for. Empty if it runs on any node.
     targets: Sequence[NodeTarget]
-    # A phrase for what the image contains besides the program. "" if that is just the recipe's base image, or
-    # the node's files.
+    # After a Dockerfile build, a phrase for the image's contents, such as "what its Dockerfile says".
+    # Otherwise "".
     made_with: str = ""
     # The warnings about nodes that cannot run the image.
     warnings: Sequence[str] = ()
@@ -254,8 +254,8 @@ async def _build_variants(
         raise BuildError("\n".join(failures))
     for failure in failures:
         workspace.report(failure)
-    # These are the platforms whose variants need an exact Python version. LOCAL_PYTHON, this machine's
-    # version, has been assumed for the nodes there that publish none.
+    # These are the platforms whose variants need an exact Python version. If a node of one of them does not
+    # report its version, this machine's (LOCAL_PYTHON) has been assumed.
     bound = {each.built_for.platform for each in variants if each.binds_python}
     guessed = [
         each
@@ -327,6 +327,7 @@ async def _build_variant(
         raise programs.no_command_error(recipe.source)
     layers += contents.layers
     image = image_of(_config(settings, variables, command, layers, needs), [each.blob for each in layers])
+    # This is the kind of node for which the index lists the image.
     entry = built_for._replace(python="") if recipe.python else built_for
     return _Variant(image.with_target(entry), effective_command, built_for, needs, binds_python)
 

@@ -44,8 +44,8 @@ class CustomVersion(Resource, CustomVersionForm):
     `CustomVersionForm` is the interface that server-side apply needs of it.
     """
 
-    # The CustomDefinition to which this version belongs. Once that is replaced or deleted, it is a weak
-    # proxy, so that no reference cycle keeps the two alive.
+    # The CustomDefinition to which this version belongs. A definition that is replaced or deleted swaps its
+    # versions for copies in which this is a weak proxy, so that no reference cycle keeps it alive.
     definition: Any
 
     def __init__(
@@ -94,7 +94,8 @@ class CustomVersion(Resource, CustomVersionForm):
     def schema(self) -> CustomSchema:
         """The schema, which the first access compiles."""
         schema = CustomSchema(self.props())
-        # Reading `root` compiles it. Do so now, since `is_slow_to_load` is false once `schema` is cached.
+        # `root` is the compiled schema, which its first access builds. That has to happen now, because
+        # `is_slow_to_load` is false once `schema` is cached.
         _ = schema.root
         return schema
 
@@ -119,7 +120,7 @@ class CustomVersion(Resource, CustomVersionForm):
         return Columns(self.spec.additionalPrinterColumns)
 
     def adopt(self, obj: Any) -> Any:
-        """Labels a CustomObject with this kind and version, in place and unconverted. Returns it."""
+        """Sets a CustomObject's apiVersion, kind, plural and scope, and returns it. Converts no content."""
         obj.apiVersion = self.api_version
         obj.kind = self.kind
         obj.plural = self.plural
@@ -153,7 +154,8 @@ class CustomVersion(Resource, CustomVersionForm):
         """Refuses disallowed nulls in a server-side apply. Kubernetes drops them only in an update."""
         if b"null" not in obj.content:
             return
-        # With the status subresource, only the part of the configuration that this request writes counts.
+        # `config` is the applied manifest. With the status subresource, a request to it writes only `status`,
+        # and any other request writes all the rest. Only the written part counts.
         applied = {
             name: value
             for name, value in config.items()
@@ -178,7 +180,7 @@ class CustomVersion(Resource, CustomVersionForm):
         return normalized
 
     def finish_conversion(self, obj: custom.CustomObject) -> custom.CustomObject:
-        """Finishes a conversion to this version in place. As in Kubernetes, it only prunes."""
+        """Finishes a conversion to this version in place. Like Kubernetes, it prunes but sets no defaults."""
         if obj.schemaHash != self.schema_hash:
             content = content_of(obj)
             self.schema.prune(content)

@@ -12,6 +12,7 @@ def merge_patch(target: Any, patch: Any, *, prunes_lists: bool = False) -> Any:
     """Returns the target with the patch's fields set, and without the fields that are null in the patch.
 
     prunes_lists: also drops the null fields of objects inside the patch's lists, as kube-apiserver does.
+        A list that replaces an object of the target keeps them.
     Raises: BadRequest for a patch that is too large or nested too deeply.
     """
     check_size(patch)

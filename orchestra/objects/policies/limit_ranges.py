@@ -31,7 +31,7 @@ _AMOUNTS = ("min", "max", "default", "defaultRequest", "maxLimitRequestRatio")
 def count_combinations(obj: "ObjectWithSpec", ranges: Sequence[core.LimitRange]) -> int:
     """Estimates the work of applying the ranges to an object, so that the caller can limit it.
 
-    The estimate is the number of containers times the number of limits and defaults.
+    The estimate is the number of containers times the number of amounts (min, max, ...) in the ranges.
     """
     items = (item for each in ranges for item in each.spec.limits)
     amounts = sum(1 + sum(len(getattr(item, field)) for field in _AMOUNTS) for item in items)
@@ -40,9 +40,9 @@ def count_combinations(obj: "ObjectWithSpec", ranges: Sequence[core.LimitRange])
 
 
 def with_defaults(obj: ObjectT, ranges: Sequence[core.LimitRange]) -> ObjectT:
-    """Returns a copy of a pod with the default requests and limits filled in. Other objects are unchanged.
+    """Returns a pod with the default requests and limits filled in. It never modifies `obj` itself.
 
-    If several ranges have a default for a resource, the first wins.
+    If several ranges have a default for a resource, the first wins. Other kinds are returned as they are.
     """
     if not ranges or not isinstance(obj, core.Pod):
         return obj
@@ -76,7 +76,7 @@ def _fill_defaults(container: core.Container, item: core.LimitRangeItem) -> list
 
 
 def violations(obj: "ObjectWithSpec", ranges: Sequence[core.LimitRange]) -> list[str]:
-    """Returns a message for each limit that a pod or a claim violates. The object must be valid."""
+    """Returns a message for each constraint that a pod or a claim violates. The object must be valid."""
     return [
         f"{problem} ({where}LimitRange {each.metadata.name})"
         for each in ranges
@@ -87,7 +87,7 @@ def violations(obj: "ObjectWithSpec", ranges: Sequence[core.LimitRange]) -> list
 
 
 def _subjects(obj: "ObjectWithSpec", type_: str) -> Iterator[tuple[str, Amounts, Amounts]]:
-    """Yields (label for messages, requests, limits) for each part to which this type of limit applies."""
+    """Yields (text for messages, requests, limits) for each container, pod or claim that `type_` covers."""
     if kind_of(obj) is not POD:
         if type_ == PERSISTENT_VOLUME_CLAIM.kind:
             # A claim has no limits, so its request serves as both.

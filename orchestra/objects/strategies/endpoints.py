@@ -110,8 +110,8 @@ class EndpointsStrategy(Strategy[core.Endpoints]):
 def _is_trivially_valid(address: core.EndpointAddress) -> bool:
     """Whether an address is of the common form that needs no full validation.
 
-    This is a fast path, because each write checks up to a thousand addresses. The common form has no
-    hostname, a valid node name, and an IPv4 address outside special ranges such as loopback.
+    This is a fast path, because each write checks up to a thousand addresses. The common form has a valid
+    node name, an IPv4 address outside special ranges such as loopback, and no hostname.
     """
     is_plain = is_plain_ipv4_endpoint(address.ip) and not address.HasField("hostname")
     return is_plain and not names.dns_subdomain(address.nodeName)

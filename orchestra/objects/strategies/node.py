@@ -168,7 +168,7 @@ class NodeStrategy(Strategy[core.Node]):
         return RelatedQuery(POD, fields=f"spec.nodeName={obj.metadata.name}")
 
     def describe(self, out: Description, obj: core.Node, related: Sequence[core.Pod]) -> None:
-        """Writes the text of `orchestra describe node` to `out`. `level` is the depth of indentation."""
+        """Writes the text of `orchestra describe node` to `out`, which indents a line by its `level`."""
         from orchestra.objects.printers.containers import describe_resources
 
         out.name_and_namespace(obj.metadata)

@@ -112,7 +112,7 @@ class Progress:
         # The index of the last entry that the follower is known to have on disk: the paper's matchIndex.
         self.match = 0
         # The next three fields are copied from the follower's last heartbeat response.
-        # The index of the last entry that the follower has only in memory, or 0. A restart loses those.
+        # The index of the follower's last entry if that is not on its disk yet, or 0. A restart loses it.
         self.received = 0
         # Whether the follower's disk is full, or hangs.
         self.stalled = False
@@ -132,14 +132,16 @@ class Progress:
         self.probe_sent = False
         # Whether to send an append message even without new entries, to learn what the follower has.
         self.must_send = False
-        # The commit index that the follower can learn from the last append message sent to it.
+        # The commit index in the last append message sent to the follower, but at most the index up to which
+        # that message brings its log.
         self.commit_sent = 0
         # The snapshot that is being sent. In state SNAPSHOT it is None until the code that runs Raft has
         # provided the snapshot, by calling `RaftCore.offer_snapshot`.
         self.outgoing_snapshot: OutgoingSnapshot | None = None
         # After a failed snapshot, no other is requested for this follower before this tick.
         self.snapshot_after_tick = 0
-        # How many snapshots in a row the follower has refused for lack of space. Each doubles that delay.
+        # How many snapshots in a row the follower has refused for lack of space. Each refusal doubles the
+        # time from a failure to `snapshot_after_tick`, up to a limit.
         self.snapshot_refusals = 0
         # For each unanswered append message, oldest first: the index of its last entry, and its size in
         # bytes.

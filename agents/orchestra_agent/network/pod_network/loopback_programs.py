@@ -59,7 +59,7 @@ class LoopbackExemptions:
                 await asyncio.wait_for(self._host_ports_added.wait(), timeout)
 
     async def scan(self) -> None:
-        """Updates the exemptions from the listening sockets. They take effect when the rules next sync."""
+        """Updates the exemptions from the listening sockets. `rules` writes them to the kernel soon after."""
         sockets = await asyncio.to_thread(listening_sockets) if self._host_ports else ()
         published = {port for ports in self._host_ports.values() for port in ports}
         # A target says where a frontend's connections go. One of the rank EXEMPT leaves them untranslated,

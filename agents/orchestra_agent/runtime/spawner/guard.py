@@ -1,16 +1,18 @@
 """The guard: a shell that kills the node's containers when their parent process, the spawner, has died.
 
-Containers must not outlive the spawner: when the node's lease expires, the spawner has to kill the pods that
-the cluster may then start on another node. A container with a pause process as PID 1 dies by
-PR_SET_PDEATHSIG. But an image's program is PID 1 itself, and the kernel clears that setting when a process
-changes its user, as PostgreSQL's does.
+Containers must not outlive the spawner. Some pods must never run twice, so they run only while the node holds
+a time-limited lease from the control plane. When it expires, the spawner has to kill them, because the
+cluster may then start them on another node. A container with Orchestra's pause process as PID 1 dies with the
+spawner, by PR_SET_PDEATHSIG. That is not enough where the container's own program is PID 1, because the
+kernel clears that setting when a process changes its user, as PostgreSQL does.
 
 The "node tag" is a random number for the node. The spawner and its descendants inherit a "mark", a value of
 the unused resource limit RLIMIT_LOCKS that is derived from the node tag. `process_tags` finds them by it
 among the machine's processes.
 """
 
-# The guards of older versions import `sweep` from this path, so neither may be moved or renamed.
+# A guard that was started before an upgrade imports `sweep` from the upgraded files. So neither this module
+# nor `sweep` may be moved or renamed.
 
 from __future__ import annotations
 
@@ -32,7 +34,7 @@ _SWEEP = (
 class GuardProcess:
     """Manages the guard's process.
 
-    The guard inherits the spawner's mark, so that a later agent's cleanup after this spawner finds it too.
+    The guard inherits the spawner's mark, so an agent that kills what a dead spawner has left finds it too.
     """
 
     def __init__(self) -> None:

@@ -18,7 +18,8 @@ from orchestra.base.errors import BadRequest, Forbidden, NotFound, Unavailable
 from orchestra.pb import streams_v1_pb2 as streams
 
 _PATH_BYTES_MAX: Final = 4096
-# Pods write these files. A browser must not interpret one as HTML, because it has the dashboard's origin.
+# Pods write these files. A browser must not interpret one as HTML, because its scripts would then run with
+# the same origin as Orchestra's web dashboard.
 _NO_SNIFFING: Final = ("x-content-type-options", "nosniff")
 
 
@@ -29,7 +30,7 @@ async def answer(call: RestCall, pod_streams: PodStreams) -> HttpResponse | None
     once the content has been written to `call.request`.
     """
     request = call.request
-    # The part of the URL's path after "/proxy", still percent-encoded.
+    # `call.target` is the parsed URL. This is the part of its path after "/proxy", still percent-encoded.
     path_suffix = call.target.path_suffix
     path = unquote_to_bytes(path_suffix.lstrip("/").removeprefix("logs").encode("latin-1", "replace"))
     if len(path) > _PATH_BYTES_MAX:
@@ -64,6 +65,6 @@ def _media_type(entry: int, start: bytes) -> str:
 
 
 async def _no_input() -> AsyncIterator[bytes]:
-    """Yields one empty message, and then keeps the master's side of the stream open."""
+    """Yields one empty StreamInput for the agent, and then keeps the input open until it is cancelled."""
     yield b""
     await asyncio.Event().wait()

@@ -1,13 +1,14 @@
 """Derives the schema definitions of an OpenAPI document from protobuf messages and custom kinds.
 
 The definitions have the names that Kubernetes gives them, such as `io.k8s.api.core.v1.Pod`. `operations.py`
-asks for a reference to each type that a path uses. Afterwards the writer of the document generates those
-definitions, and all that they refer to. The module does no I/O.
+asks for a reference to each type that a path uses. Afterwards `generate_all` generates those definitions, and
+all that they refer to. The module does no I/O.
 
 `Schema`, `Field` and `Shape` are the JSON codec's description of a message, of a field, and of a field's JSON
-type. A `Resource` is a kind in one API version, and a `CustomVersion` is that of a custom kind. A `BodyType`
-is the apiVersion, kind and message of a request or response body. `Steps` is a generator that yields wherever
-it may be paused, and returns its result.
+type. In comments, a lower-case "schema" is an OpenAPI schema. A `Resource` is a kind in one API version, and
+a `CustomVersion` is the `Resource` of a custom kind. A `BodyType` is the apiVersion, kind and message of a
+request or response body. `Steps` is a generator that yields wherever it may be paused, and returns its
+result.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -133,7 +134,7 @@ class Definitions:
         self._types: dict[Schema, tuple[str, str]] = {}
 
     def fixed_ref(self, name: str) -> Json:
-        """Returns a reference to one of the fixed definitions, such as PATCH_DEFINITION."""
+        """Returns a reference to an entry of _FIXED_DEFINITIONS, such as PATCH_DEFINITION."""
         value = _FIXED_DEFINITIONS[name]
         if self.major == 3 and name in _ALTERNATIVE_TYPE:
             value = {key: each for key, each in value.items() if key != "type"}
@@ -263,7 +264,8 @@ class Definitions:
             return {**extra_keys, "type": "array", "items": self._extend(value, atomic)}
         if field.is_map:
             return {**extra_keys, **atomic, "type": "object", "additionalProperties": value}
-        # Go writes the zero value of a scalar that is neither a pointer (`plain`) nor `omitempty`.
+        # Go writes the zero value of a scalar that is not a pointer (it is `plain`) and lacks `omitempty` (it
+        # is `always_written`).
         has_zero_default = field.plain and field.always_written and "type" in value
         if self.major == 3 and (field.key_default or has_zero_default):
             # A client that merges lists like the server needs `key_default`: the value of a list-map key that
@@ -326,7 +328,8 @@ def _type_fields() -> Json:
 def _merge_extensions(field: Field) -> Iterable[tuple[str, object]]:
     """Yields the extensions that describe how server-side apply and a strategic merge patch treat a field.
 
-    A list of scalars is a set for the former if `list_set` is true, and for the latter if `merge_set` is.
+    A list of scalars is a set for server-side apply if `list_set` is true, and for a strategic merge patch if
+    `merge_set` is.
     """
     if field.is_list:
         if field.map_keys:

@@ -2,8 +2,8 @@
 
 SPDY runs either directly on an upgraded HTTP connection, or tunnelled in a WebSocket. The client opens
 streams as it needs them, and each becomes a `StreamChannel` for the handlers in `commands.py` and `ports.py`.
-Its `inbox` buffers the bytes that the client has sent, and its `reset` is set if the client aborts the
-stream. `spdy.py` encodes frames, and decodes the received ones into "events", such as `spdy.Data`.
+Its `inbox` buffers the bytes that the client has sent, and its asyncio Event `reset` is set if the client
+aborts the stream. `spdy.py` encodes frames, and decodes the received ones into "events", such as `spdy.Data`.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ from orchestra.base.errors import BadRequest, Forbidden
 
 # The most open streams of one connection. Port forwarding needs two for each forwarded connection.
 STREAMS_MAX: Final = 512
-# How long a client may take to open the streams that belong together.
+# How long a client may take to open all streams of an exec or attach, or both of a forwarded connection.
 OPEN_TIMEOUT_SECONDS: Final = 30.0
 _PROTOCOL_HEADER: Final = "x-stream-protocol-version"
 # Other tasks run after this many events.

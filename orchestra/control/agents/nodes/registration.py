@@ -53,18 +53,20 @@ DISPLACED_RETRY_MS: Final = 10_000
 def refusal_reason(register: agent.Register, *, is_restricted: bool = False) -> str:
     """Returns the reason to refuse a registration, or "" if it is valid.
 
-    `is_restricted` means that the agent has only a node's rights, so that it may not set every label.
+    `is_restricted` means that the agent has authenticated with a node certificate. It then may not set
+    "restricted" labels: those in Kubernetes' domains that a kubelet may not set either, and the label that
+    lets a node receive the proxy's TLS keys.
     """
     if is_restricted:
         for key in register.labels:
-            # Only the most sensitive labels, such as those under node-restriction.kubernetes.io, are a
-            # problem here. `drop_restricted_labels` removes the other restricted ones.
+            # Only the proxy's label and those under node-restriction.kubernetes.io cause a refusal.
+            # `drop_restricted_labels` removes the other restricted labels from the registration.
             if problem := self_assigned_node_label(key):
                 return problem
     problem = dns_subdomain(register.name)
     if problem:
         return f'the node name "{register.name[:64]}" is not valid: {problem}'
-    # The instance is the id of the agent's process.
+    # The instance is a random id that the agent chooses each time that it starts.
     if not 0 < len(register.instance) <= _INSTANCE_CHARS_MAX:
         return "the agent names no instance: it has to be new at each start of the agent"
     return ""
@@ -139,7 +141,7 @@ def update_node(node: core.Node, register: agent.Register) -> bool:
 def update_node_status(node: core.Node, register: agent.Register) -> bool:
     """Copies the registration into the Node's status, and returns whether anything changed.
 
-    It keeps the extended resources that the agent has not declared, such as those from an administrator.
+    It keeps the extended resources that did not come from the agent, such as those from an administrator.
     """
     declared = node.metadata.annotations.get(ANNOTATION_RESOURCES, "").split(",")
     before = core.NodeStatus()
@@ -255,7 +257,7 @@ async def write_node(objects: ObjectStore, register: agent.Register) -> str:
 
     async def update(change: Callable[[core.Node, agent.Register], bool], subresource: str = "") -> None:
         try:
-            # Yields to the event loop if the current iteration has used up its time budget.
+            # Yields to the event loop if the loop's current iteration has used up its time budget.
             await yield_if_due()
             await objects.mutate(NODE, "", name, lambda node: change(node, register), subresource=subresource)
         except ApiError as error:

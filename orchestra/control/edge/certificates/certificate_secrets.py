@@ -45,7 +45,7 @@ def describe_certificate(checked: CheckedCertificate, issuer: str) -> CurrentCer
 
 
 def is_managed(secret: core.Secret) -> bool:
-    """Whether Orchestra has created the Secret, and no user has replaced its `tls.crt` since.
+    """Whether Orchestra has created the Secret, and no user has put other PEM data into its `tls.crt` since.
 
     A Secret with one of cert-manager's annotations never counts.
     """
@@ -65,8 +65,9 @@ def secret_with_certificate(
     private_key: bytes,
     root: bytes = b"",
 ) -> core.Secret:
-    """Returns the Secret with a new certificate. `before` is the existing one. `root` becomes `ca.crt`.
+    """Returns the Secret with a new certificate.
 
+    `key` is the Secret's namespace and name, and `before` is the existing Secret. `root` becomes `ca.crt`.
     The Secret has no owner reference, so an Ingress that is deleted and created again needs no new
     certificate.
     """

@@ -1,8 +1,8 @@
 """Installs, switches and removes releases of Orchestra on a host, with shell scripts that run over SSH.
 
 The caller is `orchestra fleet`, the command that sets up a cluster on a list of hosts. All functions raise
-OrchestraError. HAProxy is the proxy with which a node serves Ingresses. A `BundlePart` is a .tar.gz archive
-to send, with the name of the folder that it is unpacked into. A host has this layout in /opt/orchestra:
+OrchestraError. HAProxy is the proxy with which a node serves Ingresses. A `BundlePart` is the .tar.gz archive
+of a release or of a part, with the name of its folder. A host has this layout in /opt/orchestra (ROOT):
 
     releases/NAME       a "release": one build of Orchestra's own code, as a virtual environment
     parts/NAME          a "part" that releases share: a set of libraries, a Python, or an HAProxy
@@ -107,7 +107,8 @@ publish .new "parts/$1"
 """
 
 # Unpacks the archive on standard input as a release. The arguments are its name, the path and the version of
-# its Python, and the names of its parts, the libraries first. The file `parts` records those for pruning.
+# its Python, and the names of its parts, the libraries first. The release's file `parts` lists these names,
+# so that `prune_parts` keeps them.
 _ADD_RELEASE: Final = r"""
 release=$1 python=$2 version=$3 libraries=$4
 shift 3
@@ -159,7 +160,8 @@ for folder; do
 done
 """
 
-# Unpacks the archive on standard input as the HAProxy part $1, and prunes older HAProxy parts.
+# Unpacks the archive on standard input as the HAProxy part $1, and prunes older HAProxy parts: those whose
+# names begin like $1 up to its first dash.
 _ADD_HAPROXY: Final = r"""
 mkdir -p "$root/parts"
 enter

@@ -1,8 +1,8 @@
 """Finds where a CEL expression with long chains of operators can be cut into pieces for parsing.
 
 A "chain" is a sequence such as `a + b + c`, `a.f().g()` or `a ? b : c ? d : e`, and each of its operators is
-a "link". The parser of cel-cpp counts each link as a level of nesting, and refuses more than 32 levels, far
-fewer than Kubernetes allows. `parser.py` then parses the expression in "pieces", which are complete
+a "link". The parser of cel-cpp counts each link towards the depth of nesting, and refuses a depth above 32,
+far less than Kubernetes allows. `parser.py` then parses the expression in "pieces", which are complete
 subexpressions, and joins their trees.
 """
 
@@ -42,7 +42,7 @@ _MEMBER_LEVEL: Final = _LEVELS["."]
 
 @dataclass(slots=True)
 class _Brackets:
-    """The state of the scan inside one pair of brackets, or at the top level."""
+    """The state of the scan inside one pair of brackets, or outside all brackets."""
 
     # For each precedence level: [the start offset of the current chain, its number of links so far].
     chains: dict[int, list[int]] = field(default_factory=dict)
@@ -52,7 +52,7 @@ class _Brackets:
     awaits_else: bool = False
 
     def add_operand(self, offset: int, max_level: int) -> None:
-        """Records an operand. It starts a chain at each level up to `max_level` that has none yet."""
+        """Records an operand. It starts a chain at each precedence level up to `max_level` that has none."""
         for level in range(1, max_level + 1):
             self.chains.setdefault(level, [offset, 0])
 

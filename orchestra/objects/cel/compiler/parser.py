@@ -9,6 +9,7 @@ an expression is parsed in "pieces": subexpressions that `chains.py` chooses, an
 A `Span` is the start and the end offset of a piece.
 
 The fields of an `ExprNode` are its kind, its offset in the text, a name, a value, and its subexpressions.
+The kind "fold" is a comprehension: the loop to which a macro such as `all` or `map` expands.
 
 Source: https://github.com/google/cel-spec/blob/v0.24.0/proto/cel/expr/syntax.proto
 """
@@ -27,7 +28,8 @@ from orchestra.objects.cel.values import Uint, utf8
 
 LENGTH_MAX: Final = 100_000
 NODES_MAX: Final = 5_000
-# The library stops at 32 levels, but counts neither macros nor the first operand of an operator.
+# The greatest depth of the final tree, with its macros expanded and its pieces joined. The library's limit of
+# 32 levels does not bound this depth.
 DEPTH_MAX: Final = 100
 # The library has a fast parser, and a slow one whose error messages match cel-go's. After a syntax error, an
 # expression up to this length is parsed again with the slow one.
@@ -91,7 +93,7 @@ def _parse_with_library(text: str, start: int) -> Fields:
             # Fail again with blanks in front, so that the error has the line and column in the whole text.
             _parse_with_library(_blank_out(text[:start]) + text[start:], 0)
         raise CompileError(_syntax_error_message(text, str(error))) from None
-    # Field 2 of the google.protobuf.Any is the ParsedExpr.
+    # `packed` is a google.protobuf.Any, whose field 2 is the ParsedExpr. In that, field 2 is the root Expr.
     parsed = _decode_fields(_decode_fields(packed)[2][0])
     # Refuse a huge tree before decoding it. Field 3, source_info, takes about ten bytes for each node, and
     # some for each line.

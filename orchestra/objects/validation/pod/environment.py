@@ -24,7 +24,8 @@ def validate_environment(
 ) -> None:
     """Checks env and envFrom. `volumes` maps the name of each volume of the pod to its type.
 
-    An error in an optional reference is lenient, because Orchestra 0.4.0 started such a container.
+    An invalid name or key in an optional reference to a ConfigMap or Secret is a lenient error, because
+    Orchestra 0.4.0 started such a container.
     """
     for index, variable in enumerate(container.env):
         item_path = f"{path}.env[{index}]"
@@ -49,7 +50,7 @@ def validate_environment(
 
 
 def _source_name_problem(text: str) -> str | None:
-    """Checks a ConfigMap's or Secret's name in envFrom. Kubernetes lets it end in a dash, like a prefix."""
+    """Checks a ConfigMap's or Secret's name in envFrom. Kubernetes lets it end in "-", like generateName."""
     return names.dns_subdomain(text + "a" if text.endswith("-") and len(text) > 1 else text)
 
 

@@ -45,13 +45,13 @@ def _validate_templates(errors: FieldErrors, spec: apps.StatefulSetSpec) -> None
     """Checks the claim templates, and the pod template with a volume added for each claim template."""
     expanded = apps.StatefulSetSpec(template=spec.template)
     copy_field("selector", expanded, spec)
-    # The controller overwrites both fields, so their values in the template do not matter.
+    # The StatefulSet controller sets both fields in each pod, so their values in the template do not matter.
     expanded.template.spec.ClearField("hostname")
     expanded.template.spec.ClearField("subdomain")
     for index, claim in enumerate(spec.volumeClaimTemplates):
         path = f"spec.volumeClaimTemplates[{index}]"
         if errors.check_required(f"{path}.metadata.name", claim.metadata.name, names.dns_label):
-            # This adds the claim's volume. The claim's name includes the pod's, for which any name will do.
+            # This adds a volume that refers to the claim. "0" is a dummy for the pod's part of its name.
             add_claims(expanded.template.spec, [claim], pod_name="0")
         validate_claim_spec(errors, claim.spec, f"{path}.spec")
     validate_template_and_selector(errors, expanded)

@@ -63,7 +63,8 @@ def save_offline(
         raise StorageError(f"{file}: is in the data directory, which must not change; choose another place")
     directory = DataDirectory.open(overlay, data_dir, identity.name, SEGMENT_BYTES)
     try:
-        # The directory provides the machine and the mark of its snapshot, and the log entries after them.
+        # `machine` is restored from the directory's snapshot, `mark` is that snapshot's mark, and `entries`
+        # are the log entries after it. `hard_state.commit` is the last index known to be committed.
         mark, machine = _apply_all(directory.mark, directory.machine, directory.entries)
         if not mark.index:
             raise StorageError(
@@ -78,7 +79,7 @@ def save_offline(
 
 
 def _read_identity(disk: Disk, path: Path) -> MemberIdentity:
-    """Reads the member's identity file. Raises: StorageError if it is missing, which says what that means."""
+    """Reads the member's identity file. Raises: StorageError, with the likely cause, if it is missing."""
     try:
         identity = load_identity(disk, path)
         names = disk.names(path)

@@ -4,10 +4,11 @@ The agent (Orchestra's daemon on each node) runs this proxy to serve the routes,
 Ingresses and of the Gateway API. `ProxyState` is the agent's record of what the configuration contains.
 `folder.py` writes the result; this module does no I/O. All paths are relative to the folder of these files.
 
-There is one frontend for each front, which is a listening port of the routes. Routing is mostly done by
-look-ups in routes.map, which store their result in the variable txn.to. A path with further conditions, such
-as on headers, leads to a chain, a list of rules in the frontend. A request whose look-up leads straight to a
-backend passes only the first few rules of its frontend, up to an `allow`.
+There is one frontend for each front, which is a listening port of the routes. A variable `front` holds that
+frontend's name. Routing is mostly done by look-ups in routes.map, which store their result in the variable
+txn.to. A path with further conditions, such as on headers, leads to a chain, a list of rules in the frontend.
+A request whose look-up leads straight to a backend passes only the first few rules of its frontend, up to an
+`allow`.
 
 Host names are searched in levels, which are ascending numbers: EXACT for exact names, ONE_LABEL for wildcards
 that match one label, then wildcards that match any number of labels, and ALL_NAMES for any name. The level of
@@ -15,6 +16,10 @@ the third kind is ALL_NAMES minus the number of labels in its suffix, so that lo
 
 The first characters of txn.to give its type: `b` for a backend, `/w` for a random choice among backends by
 their weights, and `/c` for a chain. `hosts.py` explains the map's entries.
+
+A backend's "key" is `b` and a hash of its definition, and does not change. Its name in the configuration is
+that key, unless it was added while HAProxy ran: it then has the name of the unused, spare backend that it has
+taken over. The values in the map have the name. Any other "key" here is that of a map entry or a dict.
 """
 
 from collections.abc import Iterator
@@ -55,9 +60,10 @@ MASTER_SOCKET: Final = "unix@../sockets/master"
 STAMP_KEY: Final = "/stamp"
 # The limit on worker processes from before a reload that are still finishing their requests.
 OLD_WORKERS_MAX: Final = 16
-# A backend that leads back to a proxy would use up all connections. So each time a request that comes from a
-# proxy passes, it gets one more of these headers. An old worker adds none, because for a moment after a
-# reload it may itself accept the requests that it passes on to the newest worker.
+# A backend that leads back to a proxy would use up all connections. So a request that has already passed a
+# proxy (it has the header x-real-ip) gets one more of these headers, and is refused if it has too many. An
+# old worker adds none, because for a moment after a reload it may itself accept the requests that it passes
+# on to the newest worker.
 _HOP_HEADER = "x-orchestra-hop"
 _HOPS_MAX = 10
 # The request's host name, in lower case and without a port or a final dot.
@@ -69,14 +75,15 @@ _LOG_FORMAT: Final = (
 
 def render_files(state: ProxyState, stamp: str, version: Version) -> dict[str, str]:
     """Returns the content of each file, by its name."""
-    # Leftovers are obsolete entries that a request between two look-ups may still need.
+    # Leftovers are entries of removed chains and weighted choices. They stay until the next change, because a
+    # request may have read an entry that refers to one, and not yet have looked it up.
     entries = {STAMP_KEY: stamp} | state.entries | state.leftovers
     contents = {
         CONFIGURATION: "".join(_configuration(state, version)),
         "routes.map": "".join([f"{key} {value}\n" for key, value in entries.items()]),
     }
     for front, lines in state.crt_lists.items():
-        # The file of the default certificate, or "".
+        # The file of the default certificate, or "". The filter `!*` keeps it from being chosen by its names.
         default = state.frontends[front].default
         contents[f"{front}.list"] = "\n".join([f"{default} !*" if default else "", *lines, ""])
     return contents | error_files()
@@ -239,7 +246,8 @@ def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> It
         # If no rule of a chain has matched, the search continues at the next level.
         if any(chains):
             yield section([f"http-request unset-var(txn.to) if {{ var(txn.to) -m beg /c{level}. }}"])
-    # A request without a route goes to NOT_FOUND, a backend that responds with 404.
+    # `field(1,:)` cuts off the text of a fixed response, which follows the backend's name after a colon.
+    # A request without a route goes to NOT_FOUND, a backend that responds with 404 and is named by its key.
     yield section([*weights, "use_backend %[var(txn.to),field(1,:)]", f"default_backend {NOT_FOUND.key}"])
 
 

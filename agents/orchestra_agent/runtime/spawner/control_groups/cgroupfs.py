@@ -21,8 +21,8 @@ DEVICES = "devices"
 LIMITING = frozenset(("memory", "cpu", "pids"))
 # systemd sets one of these extended attributes to "1" on a cgroup that it delegates.
 _DELEGATION_ATTRIBUTES = ("user.delegate", "trusted.delegate")
-# Controllers of cgroup v2 that limit nothing here. Programs read their files, and container engines need
-# them.
+# Controllers of cgroup v2 with which Orchestra sets no limits. They are enabled if possible, because programs
+# in containers read their files, and a container engine that runs in a container needs them.
 _OPTIONAL_CONTROLLERS = ("cpuset", "io")
 # How long to wait for a cgroup to empty: a killed process leaves it a moment after it has been reaped.
 REMOVE_TIMEOUT_S = 0.5
@@ -152,7 +152,8 @@ def own_groups(proc: str, *, every: bool = False) -> dict[str, tuple[str, str]]:
 def preferred_versions(v2: Collection[str], v1: Collection[str]) -> list[int]:
     """Returns the cgroup versions to try, the better one first, given the controllers that each has.
 
-    The better one has the memory controller, or else more of the others. In a tie, v2 wins.
+    The better one has the memory controller, or else more of the controllers in LIMITING. In a tie, v2 wins.
+    A version that has none of LIMITING is left out.
     """
     scores = {
         version: ("memory" in controllers, len(LIMITING & set(controllers)))
@@ -162,7 +163,10 @@ def preferred_versions(v2: Collection[str], v1: Collection[str]) -> list[int]:
 
 
 def enable_controllers(group: str) -> None:
-    """Enables a cgroup's controllers for its children. Raises: OSError while it has processes itself."""
+    """Enables the controllers in LIMITING and _OPTIONAL_CONTROLLERS for the children of a v2 cgroup.
+
+    It skips those that the cgroup does not have. Raises: OSError while the cgroup has processes itself.
+    """
     control = f"{group}/cgroup.subtree_control"
     disabled = set(read(f"{group}/cgroup.controllers").split()) - set(read(control).split())
     for controller in sorted(LIMITING & disabled):

@@ -1,9 +1,10 @@
 """Decides the next step of a Job: which pods to create and to delete, and its new status.
 
-The Job controller calls the pure function `plan`. A *tally* is the number of the Job's succeeded and failed
-pods (`job_counts`). A pod keeps the finalizer `batch.kubernetes.io/job-tracking` (its tracking finalizer)
-until the status has counted it. A pod is *active* if it has neither finished nor been deleted. It has *ended*
-if it has finished, or is deleted and kept only by finalizers. Times are seconds since the epoch.
+The Job controller calls the pure function `plan`. A *tally* has the numbers of the Job's succeeded and failed
+pods, and the completion indexes that have succeeded or permanently failed (`job_counts`). A pod keeps the
+finalizer `batch.kubernetes.io/job-tracking` (its tracking finalizer) until the status has counted it. A pod
+is *active* if it has neither finished nor been deleted. It has *ended* if it has finished, or is deleted and
+kept only by finalizers. Times are seconds since the epoch.
 """
 
 from collections.abc import Sequence
@@ -66,7 +67,7 @@ def plan(job: batch.Job, pods: Sequence[core.Pod], streak: FailureStreak, now: i
     # The outcome is the Job's success or failure, or None while that is undecided.
     outcome = decide_outcome(job, tally, active, is_past_deadline=deadline is not None and now >= deadline)
     # This updates the counts in `status`, and returns the pods that need their finalizer no longer.
-    # `may_retry` says that a failed index may still get another pod.
+    # `may_retry` says that an index whose pod has failed may get another pod.
     step.untrack = job_counts.write_tally(job, tally, status, may_retry=outcome is None)
     if outcome is None:
         if deadline is not None:
@@ -206,7 +207,8 @@ def _fill_indexes(
 ) -> None:
     """Adds pods for the unfinished indexes that have no pod, up to `free_slots`.
 
-    An index that waits for its retry takes a slot too, so that only a few failed pods are kept at a time.
+    With backoffLimitPerIndex, an index's last failed pod keeps its finalizer until it is replaced. An index
+    that waits for its retry takes a slot too, which limits the number of these pods.
     """
     # `missing` yields the indexes below `completions` that are not in the set.
     for index in (tally.completed_indexes | tally.failed_indexes).missing(job.spec.completions):

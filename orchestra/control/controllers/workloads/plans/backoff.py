@@ -3,8 +3,8 @@
 A node may reject a pod or evict it at once, or a client may delete each new pod. The replacement will
 probably end the same way, so it is *held* for a while: 1 s, 2 s, 4 s … 5 min, like the restart of a crashing
 container in Kubernetes. Each such wait is a *round*. The first few replacements are not held. Nor are the
-replacements of pods that end for another reason, such as the loss of their node. For a DaemonSet, every
-failed pod counts whatever its age, and the waits grow to 15 min.
+replacements of older pods, or of pods whose node was lost after their creation. For a DaemonSet, every failed
+pod counts whatever its age, and the waits grow to 15 min.
 
 The workload controllers call these pure functions. The *owner* is the workload. Times are monotonic, except
 for `wall_ns`.
@@ -74,7 +74,8 @@ def after_early_end(
             cause=cause,
         )
     if state.round and now_ns < state.until_ns:
-        # A wait is running. This pod was created together with the one that began it, so no new round begins.
+        # A wait is running. This pod is probably from the same batch as the one whose end began the wait, so
+        # no new round begins.
         return replace(state, held=state.held + 1, cause=cause)
     wait = wait_ns(state.round + 1, wait_max_ns)
     return replace(
@@ -115,8 +116,8 @@ def restored_state(age_ns: int, cause: str, now_ns: int) -> BackoffState:
     """Returns the state to assume for an owner that has been backing off for `age_ns`.
 
     The state is kept only in memory, so it must be rebuilt when another master takes over the controllers.
-    The waits double, so their sum gives the round. The next replacement is due at once, and the wait after it
-    is as long as it would have been.
+    The first n waits add up to 2**n - 1 seconds, so `age_ns` gives the round. The next replacement is due at
+    once, and the wait after it is as long as it would have been.
     """
     round_ = max(1, (max(0, age_ns) // WAIT_MIN_NS + 1).bit_length() - 1)
     return BackoffState(

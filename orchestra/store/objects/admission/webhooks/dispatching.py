@@ -1,8 +1,9 @@
 """Calls the admission webhooks that match a request: mutating ones in sequence, validating ones concurrently.
 
-`WebhookReviewer` is the last dynamic admission step of a write (see `../reviewing.py`). It also applies the
+`../reviewing.py` calls `WebhookReviewer` for a write, after the admission policies. It also applies the
 webhooks' patches and implements `reinvocationPolicy`. A "form" (a `Resource`) is the API group and version in
-which a webhook gets the request's objects. `form.stored` is the kind as which such objects are stored.
+which a webhook gets the request's objects. `form.stored` is their `Kind` in the store, whose API group and
+version may be different.
 
 `attributes` describes the request:
 
@@ -13,8 +14,9 @@ which a webhook gets the request's objects. `form.stored` is the kind as which s
 - `check_preconditions` restarts the write if the cached configurations are out of date.
 - `documents(form)` returns the new and the old object as JSON values. Either may be None.
 
-A `Hook` is one webhook, and `configuration` is the name of the object that defines it, whose kind is `kind`.
-`is_equivalent` means `matchPolicy: Equivalent`, and `fails_open` means `failurePolicy: Ignore`.
+A `Hook` is one webhook. Its `configuration` and `kind` are the name and the kind of the
+MutatingWebhookConfiguration or ValidatingWebhookConfiguration that defines it. `is_equivalent` means
+`matchPolicy: Equivalent`, and `fails_open` means `failurePolicy: Ignore`.
 """
 
 import asyncio
@@ -81,7 +83,8 @@ class WebhookReviewer(Reviewer):
         ]
         # The webhooks with `reinvocationPolicy: IfNeeded` that have been called.
         reinvocable: set[Hook] = set()
-        # The subset after whose call the object has changed. They are called again in the second round.
+        # Those of `reinvocable` that a later webhook or plugin has followed with a change of the object. They
+        # are called again in the second round.
         due: set[Hook] = set()
         has_changed = False
         for round_ in (0, 1):
@@ -115,8 +118,8 @@ class WebhookReviewer(Reviewer):
             if operations:
                 has_changed = await self._patch(hook, attributes, form, operations)
                 patch_record = {**identity, "patch": operations, "patchType": "JSONPatch"}
-                # The patch reveals content of the object. With `quoted`, this annotation of the audit event
-                # is logged only if the audit log would also record an object of that kind.
+                # The patch reveals content of the object. So this annotation of the audit event is logged
+                # only if the audit log would also record an object of the kind `quoted`.
                 attributes.annotate(
                     audit_key("patch", hook, round_), _compact_json(patch_record), quoted=form.stored
                 )

@@ -1,16 +1,16 @@
-"""Plans the next step for the copies of a PersistentVolume whose data is stored on one node's disk.
+"""Plans the next step in copying the data of a PersistentVolume, which is stored on one node's disk.
 
 Users can request "tasks": to move the volume to another node, to take a snapshot, or to restore one. A volume
 may also have a replica, a periodic copy on a second node, to which it fails over if its own node is lost.
 
 The volume copy controller calls `plan`, which is pure, with the volume's current state (`VolumeObserved`). In
-order of priority, a step belongs to a failover, to the clean-up of old copies, to a task, or to the periodic
-replication. The step `Wait` means that there is nothing to do until a given time, or with None until
-something changes.
+order of priority, a step belongs to a failover, to the clean-up of outdated data on nodes, to a task, or to
+the periodic replication. The step `Wait` means that there is nothing to do until a given time, or with None
+until something changes.
 
 Three rules keep the data safe:
 
-1. An operation is recorded in an annotation of the PersistentVolume before any node acts on it.
+1. A task or a failover is recorded in an annotation of the PersistentVolume before any node acts on it.
 2. The volume's node changes only after the new node has a complete copy in place as the volume's data.
 3. The old node removes its data only after that change.
 """
