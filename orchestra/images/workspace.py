@@ -19,7 +19,7 @@ from orchestra.images.oci.digests import digest_of
 
 
 class BuildWorkspace:
-    """The scratch folder and the cache of one build. `report` shows the user progress and warnings."""
+    """The scratch folder and the cache of one build. `report` shows a progress message or a warning."""
 
     def __init__(self, cache: Path, scratch: Path, report: Callable[[str], None]) -> None:
         self._cache = cache
@@ -75,7 +75,7 @@ def open_workspace(report: Callable[[str], None], cache: Path | None = None) -> 
     cache = (cache or Path(cache_folder())).absolute()
     try:
         cache.mkdir(mode=0o700, parents=True, exist_ok=True)
-        # After Ctrl-C a thread may still write there.
+        # Errors in the cleanup are ignored, because after Ctrl-C a thread may still write to the folder.
         scratch = tempfile.TemporaryDirectory(prefix="scratch-", dir=cache, ignore_cleanup_errors=True)
     except OSError as error:
         raise OrchestraError(f"cannot write to {cache}: {error.strerror}; set XDG_CACHE_HOME") from error

@@ -16,7 +16,7 @@ _OOM_SCORE = "-999"
 # Parameters of mallopt(3).
 _M_TRIM_THRESHOLD = -1
 _M_MMAP_THRESHOLD = -3
-# Their values. The buffers of logs and streams are smaller, so malloc reuses them without system calls.
+# Their values. The buffers of logs and streams are below both, so malloc reuses them without system calls.
 _MMAP_BYTES = 1 << 20
 _TRIM_BYTES = 4 << 20
 # The delay between activity and the release of memory. It doubles after each release, because a release costs
@@ -65,7 +65,8 @@ class MemoryTrimmer:
         if self._frozen:
             gc.collect()
         else:
-            # The garbage from the imports was frozen at start-up. This collects frozen objects too.
+            # The start-up code has called `gc.freeze()` after the imports, which hides their garbage from
+            # `gc.collect()`. This collects frozen objects too.
             collect_all()
             # The objects that remain from start-up live as long as the process, so later collections skip
             # them.

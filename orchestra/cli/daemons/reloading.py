@@ -74,6 +74,7 @@ class DaemonConfiguration(Generic[T]):
         self.live.set(settings)
         if unapplied := self._differences(after, wanted):
             log.warning("these changes need a restart", keys=unapplied)
+        # The keys of the file that have no effect, because the command line or the environment sets them too.
         if wanted.overridden:
             log.warning("flags or variables override these keys", keys=",".join(wanted.overridden))
         log.info("reloaded", file=path, changed=self._differences(before, after) or "nothing")

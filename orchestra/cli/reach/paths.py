@@ -1,13 +1,15 @@
 """Lists the possible connections between a source and a destination, for `orchestra can-reach`.
 
 That command tells whether the NetworkPolicies ("policies") allow a connection. An "end" (`TrafficEndpoint`)
-is a single network peer. Its `Role` is POD, a node's ingress PROXY, a node's DNS server, anything else in a
-NODE's own network namespace, or OUTSIDE. DNS_ENDPOINT stands for the DNS server of no particular node.
+is a single network peer, and `end.node` is the name of its node. Its `Role` is POD, a node's ingress PROXY, a
+node's DNS server, anything else in a NODE's own network namespace, or OUTSIDE. DNS_ENDPOINT stands for the
+DNS server of no particular node.
 
-A "target" is an end and a port at which the connection arrives; its `entry` is the node and port that the
-client dials, for a node port or a hostPort. Nodes translate addresses on the way, so the egress and the
-ingress policies may see different connections. A node's "gateway" is its own address in the pod network,
-which it uses as the source of translated connections.
+A "target" is an end and a port at which the connection arrives, through its `service` if it has one. Its
+`version` is an IP version, or 0 for any. For a node port or a hostPort, its `entry` is the node's end and the
+port that the client dials. Nodes translate addresses on the way, so the egress and the ingress policies may
+see different connections. A node's "gateway" is its own address in the pod network, which it uses as the
+source of translated connections.
 
 Ends that no policy can distinguish are evaluated once, so that two large workloads cost as little as two
 pods.
@@ -54,7 +56,7 @@ class PathFinder:
 
     def __init__(self, nodes: Mapping[str, core.Node], policies: Sequence[networking.NetworkPolicy]) -> None:
         self._nodes = nodes
-        # By node name. A node's DNS server listens on the gateway address.
+        # The end of each node's DNS server, by node name. Its addresses are the node's gateway addresses.
         self._gateways = {
             end.node: end
             for node in nodes.values()

@@ -6,8 +6,8 @@ module `generated` builds objects from flag values.
 
 A `Session` has one command's arguments, its parsed flags (`options`), its API client and its output.
 `ChangePrinter` prints the result for each object, and knows the --dry-run mode: `is_client_dry_run` or
-`is_server_dry_run`. Its `create` also sends an object to the server. `Reported` is an exception with error
-messages that are already formatted.
+`is_server_dry_run`. `ChangePrinter.create` also sends an object to the server. `Reported` is an exception
+with error messages that are already formatted.
 """
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, Reported, Unavailable, UsageError
@@ -47,7 +47,8 @@ async def _create_from_files(session: Session) -> int:
     if not names:
         raise UsageError("must specify -f: a file, a folder, or - for standard input")
     changes = ChangePrinter(session)
-    # This reads the manifests, and asks the server about the kinds of custom objects if necessary.
+    # This reads the manifests, and asks the server about the kinds of custom objects if necessary. `problems`
+    # has a formatted line for each error in the manifests.
     loaded = await load_with_custom_kinds(session, names, validate=session.options.validate)
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to create")

@@ -30,8 +30,8 @@ if TYPE_CHECKING:
 
 
 async def _create_object(kind: Kind[Any], session: Session) -> int:
-    # This sends the write and prints its result. It honors --dry-run, and `finish` prints the object if
-    # --output asks for it.
+    # `changes.create` sends the object to the API and prints the result. It honors --dry-run.
+    # `changes.finish` prints the object if --output asks for it.
     changes = ChangePrinter(session)
     obj = kind.new()
     obj.metadata.name = session.single_argument("NAME")
@@ -113,6 +113,7 @@ async def _create_token(session: Session) -> int:
     return 0
 
 
+# Flags of the types "list" and "array" may be repeated. Only the values of a "list" are split at commas.
 _ROLE_FLAGS = (
     Flag("verb", "The verbs that the role allows.", type="list"),
     Flag(

@@ -67,7 +67,7 @@ async def _debug(session: Session) -> int:
 async def _add_ephemeral_container(session: Session, word: str) -> tuple[core.Pod, str]:
     """Adds an ephemeral container to the pod that `word` names. Returns the pod and the container's name."""
     options = session.options
-    # `word` may name a workload or a Service instead, which is the second result. One of its pods is used.
+    # If `word` names a workload or a Service, this picks one of its pods. The named object is not needed.
     pod, _ = await pod_named(session, word)
     name = options.container
     if not name:

@@ -76,11 +76,12 @@ class ImageCalls:
         while True:
             endpoint = await self._connection.endpoint(attempts)
             call = _images(endpoint).Pull(request, timeout=attempts.seconds_left())
-            # The endpoint counts its calls in flight, so that a replaced endpoint stays open until they end.
+            # The endpoint counts its calls in flight, so that after `fail_over` it stays open until they end.
             endpoint.call_began()
             try:
                 while True:
                     answer = await call.read()
+                    # At the end of the stream, `read` returns the marker EOF instead of a message.
                     if not isinstance(answer, pb.PullProgress):
                         break
                     progress(answer.arrived_bytes, answer.total_bytes)
@@ -92,8 +93,9 @@ class ImageCalls:
                 # A retry is safe only if the request was not sent, or certainly had no effect (`not_done`).
                 if error.sent and not failed.not_done:
                     raise failed from None
-                # Try the next master. `answered` says whether this one was reached, which selects the time
-                # limit for retrying. `wait_for_retry` returns False once the time has run out.
+                # Try the next master. `answered` says that this one was reached. Several masters may then be
+                # electing a leader, so retrying may last longer. `wait_for_retry` returns False once the time
+                # has run out.
                 self._connection.fail_over(endpoint)
                 if not await attempts.wait_for_retry(answered=error.sent):
                     raise failed from None

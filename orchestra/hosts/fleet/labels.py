@@ -1,6 +1,6 @@
 """Handles the restricted node labels of a fleet's inventory, which only an administrator may set.
 
-The inventory is the file that lists the hosts for `orchestra fleet`, and it may give each host node labels.
+The inventory is the file that lists the hosts for `orchestra fleet`. It may list labels for each host's Node.
 As with Kubernetes' NodeRestriction, a node's agent may not set labels such as
 `node-role.kubernetes.io/worker` on itself. So `plans.py` keeps those out of the agent's configuration, and
 `launch.py` patches the Node with an administrator's rights.

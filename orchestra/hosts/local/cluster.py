@@ -2,8 +2,8 @@
 
 The processes are `orchestra master` (the control plane), named m1, m2, ..., and `orchestra agent` (one for
 each node), named n1, n2, .... They run as they would on separate machines, each with its own loopback address
-from the cluster's address block, a /24 that is reserved while its `lock` is open. A "member" is any of these
-processes, or the masters' load balancer.
+from an `AddressBlock`, a /24 that is reserved while the block's `lock` is open. Only the masters' APIs are
+usually on 127.0.0.1. A "member" is any of these processes, or the masters' load balancer.
 
 `orchestra up`, the demo, the benchmarks and the tests use this module.
 """
@@ -188,7 +188,7 @@ class LocalCluster:
     def _create_master(self, name: str, *, join: bool = False) -> LocalProcess:
         """Creates and registers a master's process, without starting it.
 
-        With `join`, the master joins the running cluster instead of being one of its initial members.
+        With `join`, the master joins the running cluster instead of being listed in --initial-cluster.
         """
         assert self._block is not None
         peer_host = self._block.master_address(int(name.removeprefix("m")))
@@ -326,7 +326,7 @@ class LocalCluster:
             self._report(f"{member.name} {how}{log_tail}")
             uptime = time.monotonic() - member.started_at
             failures = failures + 1 if code > 0 and uptime < MASTER_TRY_SECONDS else 0
-            # A process that has run for this long counts as healthy again.
+            # After a run of more than HEALTHY_SECONDS, the next restart has the shortest delay again.
             if uptime > HEALTHY_SECONDS:
                 backoff.reset()
             if member.name in self.masters and failures >= MASTER_TRIES:
@@ -377,7 +377,7 @@ class LocalCluster:
             os.kill(member.pid, signal.SIGKILL)
 
     def kill_machine(self, member: LocalProcess) -> None:
-        """Kills the process and all its child processes with SIGKILL, as a power failure would."""
+        """Kills the process and all its descendants with SIGKILL, as a power failure would."""
         for pid in self._processes_of(member):
             try:
                 os.kill(pid, signal.SIGKILL)

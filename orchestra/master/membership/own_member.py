@@ -51,7 +51,7 @@ class OwnMember:
 
         `etcd_address` is where this master serves etcd's API, or "" if it does not.
         """
-        # The master's own peer address, according to its settings.
+        # The master's own peer address, according to its settings. It is "" if Raft listens on no port.
         peer = self._settings.peer_advertise
         backoff = Backoff(*PUBLISH_BACKOFF_MS)
         logged = ""
@@ -77,6 +77,7 @@ class OwnMember:
         DHCP may have swapped the addresses of two machines. The other master publishes its new address when
         it starts.
         """
+        # The result has, for each address that was asked, the answer or an ApiError.
         answer = (await self._ask_hello([peer], cluster=self._member.cluster_id))[peer]
         if isinstance(answer, ApiError) or hex_id(answer.member) != self._member.member_id:
             return
@@ -109,6 +110,7 @@ class OwnMember:
 
         Raises: MemberRemoved.
         """
+        # `election.leader` is the master that leads the Raft group, or None if this member knows of none.
         election = self._member.election
         backoff = Backoff(*CHECK_REMOVED_BACKOFF_MS)
         checks = 0

@@ -1,7 +1,8 @@
 """A master's in-memory form of one revision of a CustomResourceDefinition.
 
-`orchestra.store.objects.defined_kinds` creates a CustomDefinition whenever a CustomResourceDefinition
-changes, and adds it to the registry of kinds. A master is an API server.
+A "revision" is one combination of the CustomResourceDefinition's uid, generation and names. For each revision
+that is Established, `orchestra.store.objects.defined_kinds` creates a CustomDefinition, and adds it to the
+registry of kinds. A master is an API server.
 """
 
 import copy

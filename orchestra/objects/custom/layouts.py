@@ -41,6 +41,7 @@ class _LayoutBuilder:
         if node is None:
             return DEDUCED
         if node.type in _SCALARS:
+            # A string with a `format`, such as date-time, accepts any scalar.
             return SCALAR if node.type == "string" and node.constraints.format else _SCALARS[node.type]
         key = node, keep_unknown or node.preserves_unknown
         if key not in self._cache:

@@ -19,12 +19,12 @@ HOST = "host"
 # This node condition is True while new pods get their own addresses, the kernel forwards the traffic of
 # Services, and packets reach the other nodes.
 POD_NETWORK: Final = "PodNetwork"
-# The reason of that condition if the node's firewall has begun to drop pods' packets.
+# The reason of the condition PodNetwork if the node's firewall has begun to drop pods' packets.
 FIREWALL: Final = "Firewall"
-# The reason of that condition on a node whose agent runs as an ordinary user in a user namespace. Its pod
-# network is unreachable from the host's programs.
+# The reason of the condition PodNetwork on a node whose agent runs as an ordinary user in a user namespace.
+# Its pod network is unreachable from the host's programs.
 USER_NAMESPACE: Final = "UserNamespace"
-# The condition's message contains this text while the node cannot set up its pod network yet.
+# The message of PodNetwork contains this text while the node cannot set up its pod network yet.
 NO_RANGE: Final = "no master has given the node a range of pod addresses"
 # The explanation for having no pod network that agents of version 0.4.0 gave if they ran as an ordinary user.
 # Later versions name what the machine lacks, and give this text only if they know no other reason.
@@ -41,7 +41,8 @@ ZONE_LABEL: Final = "topology.kubernetes.io/zone"
 def gives_pods_addresses(node: core.Node) -> bool:
     """Whether new pods on a node get their own addresses, even if some of their traffic is being dropped."""
     conditions = (each for each in node.status.conditions if each.type == POD_NETWORK)
-    # The names in PathFaultType are the reasons for packets that get lost between this node and others.
+    # The names in PathFaultType, such as NoAnswer, are the condition's reasons if packets get lost between
+    # this node and others.
     return any(
         each.status == "True" or each.reason in (FIREWALL, *PathFaultType.__members__) for each in conditions
     )

@@ -26,9 +26,12 @@ class PullSource(NamedTuple):
     reference: Reference
     # The name of the repository at this registry or mirror.
     repository: str
+    # The alternative URLs, each with its TLS settings and the login: one for each master, HTTPS and then HTTP
+    # for a registry on a loopback address, and otherwise only one.
     endpoints: Sequence[RegistryEndpoint]
-    # The digest of the pod's pull secret that has the login; "" for the node's own login, or without a login.
-    # The node stores it with the pulled image, to remember which pull secrets give access to that image.
+    # The digest (hash of the content) of the pod's pull secret that has the login; "" for the node's own
+    # login, or without a login. The node stores it with the pulled image, to remember which pull secrets give
+    # access to that image.
     secret: str = ""
 
     @property
@@ -71,9 +74,9 @@ def registry_sources(
 ) -> Iterator[AsyncGenerator[PullSource, None]]:
     """Yields a group of sources for each mirror, and then a group for the registry itself.
 
-    A group has a source for each login, and finally an anonymous source. `secrets` maps digests to the
-    contents of the pod's pull secrets. Errors in credentials are not raised but appended to `problems`, since
-    they matter only if the pull fails.
+    A group has a source for each login, and finally an anonymous source. `secrets` has the content of each of
+    the pod's pull secrets, by its digest. Errors in credentials are not raised but appended to `problems`,
+    since they matter only if the pull fails.
     """
     # Imported lazily, because these modules load YAML, which a pull from the masters does not need.
     from orchestra.images.distribution.helpers import saved_logins
@@ -90,6 +93,7 @@ def registry_sources(
                 logins |= dict.fromkeys(logins_in(text.encode(), place.host, place.repository), digest)
             except FormatError as error:
                 problems.append(f"a pull secret is damaged: {error}")
+        # The node's own login for this host, from the registries file.
         if place.endpoints[0].login:
             logins[place.endpoints[0].login] = ""
         for login, secret in logins.items():

@@ -11,13 +11,15 @@ from orchestra_agent.network.ingress.haproxy.desired import Address, RequestCoun
 
 
 class LastUseTracker:
-    """Tracks when each Service was last used. In doubt it records a later time, so a busy one keeps its pods.
+    """Tracks when each Service was last used.
 
-    A reload of HAProxy counts as use, because the last counts of the old worker process are lost.
+    In doubt it records a later time, so that a busy Service keeps its pods. A reload of HAProxy counts as
+    use, because the last counts of the old worker process are lost.
     """
 
     def __init__(self) -> None:
-        # The last reading by NAMESPACE/NAME: HAProxy's reloads, the total of requests, whether any was open.
+        # The last reading by NAMESPACE/NAME: how often HAProxy had reloaded, the total of the Service's
+        # requests, and whether any of them was open.
         self._readings: dict[str, tuple[int, int, bool]] = {}
         # By NAMESPACE/NAME: the time of the last reading that showed an open request or any change.
         self.used_at: dict[str, float] = {}

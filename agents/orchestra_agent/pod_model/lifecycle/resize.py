@@ -51,7 +51,10 @@ class ResizeRefusal:
 
 
 def to_amounts(resources: core.ResourceRequirements) -> Amounts:
-    """Converts requests and limits to sorted tuples, which can be compared and saved to the node's disk."""
+    """Converts requests and limits to sorted entries such as ("limits", "memory", "64Mi").
+
+    That is the form of the allocated and applied resources. It can be compared and saved to the node's disk.
+    """
     return tuple(
         (section, name, quantity.string)
         for section, quantities in (("limits", resources.limits), ("requests", resources.requests))
@@ -102,7 +105,7 @@ def is_resize_requested(state: PodState, pod: core.Pod) -> bool:
 
 def is_in_progress(state: PodState) -> bool:
     """Whether allocated resources have yet to be applied to the cgroup of a container or of the pod."""
-    # `pod_limits` is set only while the pod's own cgroup is being resized.
+    # During a resize, `pod_limits` has the limits in force in the pod's own cgroup. Otherwise it is None.
     return state.pod_limits is not None or any(
         container_state.applied != container_state.allocated for container_state in state.containers
     )

@@ -7,8 +7,8 @@ the outcomes go back to that machine as events.
 - A container's root file system is its image, or the node's own files. A pushed folder is an image with only
   /app, built by `orchestra push`, which is added to the node's files. In a ContainerSpec, `root.base` is
   "image" in the first case, and `root.layers` has the layers of the image or of the pushed folder, if any.
-- If a pod shares the node's network, the node may choose another port than the containerPort, and tells the
-  program through the environment variables HOST and PORT.
+- If a pod shares the node's network, the node may choose another port (`host_port`) than the containerPort,
+  and tells the program through the environment variables HOST and PORT.
 - The `WorkerContext` has what all pods of the node share, such as the agent's settings and the container
   runtime. The runtime's `isolation` says whether containers get Linux namespaces, and its `unsupported` says
   which security features the node lacks.
@@ -157,6 +157,7 @@ class ContainerRunner:
         if is_ingress_proxy(self.pod):
             # The node's ingress proxy needs its configuration files.
             await context.prepare_proxy(self.pod)
+        # `images.image` is the container's image or pushed folder, or None if it has only the node's files.
         images = await self._images.fetch(self.pod, self.manifest_of(instruction.container), instruction.run)
         # If the pod is being resized in place, this first adjusts the pod's cgroup.
         await self._resizer.before_start(instruction.container, instruction.run)
@@ -178,11 +179,13 @@ class ContainerRunner:
         remapped = [port for port in ports if port.host_port != port.container_port]
         # The container whose PID namespace an ephemeral container joins.
         target = f"{self.pod.metadata.uid}/{instruction.target}" if instruction.target else ""
+        # With None, the container gets no HOST and PORT variables.
         ports_for_variables = ports if reads_port_variables or remapped else None
         build_spec = partial(
             container_spec, self.pod, container, name, start_context, ports_for_variables, target
         )
-        # Resolving a subPath can block, because the volume may be on a file server that does not respond.
+        # Resolving a subPath, or checking the path of a Bidirectional mount, can block, because the volume
+        # may be on a file server that does not respond.
         may_block = any(map(is_persistent, self.pod.spec.volumes)) or any(
             mount.mountPropagation for mount in container.volumeMounts
         )
@@ -279,6 +282,7 @@ class ContainerRunner:
         running = self._handlers(instruction.container, instruction.run).run_hook(hook, max(0.01, timeout))
         task = self._hooks[instruction.container] = asyncio.get_running_loop().create_task(running)
         try:
+            # Why the hook has failed, or "".
             error = await task
         except asyncio.CancelledError:
             if task.cancelled():

@@ -4,10 +4,11 @@
 receiver first lists what it has, with a hash for each block. It then applies the differences that the sender
 sends, and verifies a checksum of the whole tree.
 
-An *entry* has the path and the metadata of a file of any type, and a *block* is 64 KiB of a file's data. A
-*frame* is a protobuf message between the two sides: `create` replaces a file, `entry` changes its metadata,
-`block` has its data, `remove` deletes it, and `end` finishes the list or the copy. A TreeItem is a local
-file, with its `entry`, its stat result as `status`, and its path in /proc/self/fd as `handle`.
+An *entry* has the path and the metadata of a file of any type. Its `size` is 0 except for the first path of a
+regular file. A *block* is 64 KiB of a file's data. A *frame* is a protobuf message between the two sides:
+`create` replaces a file, `entry` lists it or changes its metadata and size, `block` has its data, `remove`
+deletes it, and `end` finishes the list or the transfer. A TreeItem is a local file, with its `entry`, its
+stat result as `status`, and its path in /proc/self/fd as `handle`.
 
 The sender is not trusted. Each path is opened component by component without following symbolic links, and
 only regular files are opened for writing. No other process writes in the directory meanwhile.
@@ -104,6 +105,7 @@ class _Writer:
 
     def __init__(self, root: Path, entries: tree.Tree, disk_budget: DiskBudget) -> None:
         self._root = root
+        # The metadata that each path is to have: from the first scan, or from the sender's latest frame.
         self._entries = entries
         self._disk_budget = disk_budget
         # The entry to which the next blocks belong, and its file descriptor; -1 unless it is a regular file.
@@ -169,7 +171,7 @@ class _Writer:
             yield safe_path
 
     def _create(self, entry: Entry) -> None:
-        # This fails with ENOSPC unless another file, and the given number of bytes if any, still fit.
+        # This fails with ENOSPC if the disk's free bytes or inodes are down to the reserve that must stay.
         self._disk_budget.check()
         with self._safe_path_for_change(entry.path) as safe_path:
             _remove(safe_path)

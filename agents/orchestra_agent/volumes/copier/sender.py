@@ -4,14 +4,15 @@
 keep writing during the copy, so it works like the live migration of a virtual machine: several *rounds* each
 send what has changed since the round before, and only the last, short round runs while the pods are paused.
 
-An *entry* has the path and the attributes of a file of any type, and a *block* is 64 KiB of a file's data.
-A TreeItem is a local file, with its `entry` and its stat result as `status`. The two sides exchange *frames*,
-which are protobuf messages of these types:
+An *entry* has the path and the attributes of a file of any type. Its `size` is 0 except for the first path of
+a regular file, and its `hashes` cover each *block* (64 KiB of data) that is not all zeros. A TreeItem is a
+local file, with its `entry` and its stat result as `status`. The two sides exchange *frames*, which are
+protobuf messages of these types:
 
 - `create` replaces whatever is at a path with a new file.
 - `entry` sets a file's attributes and size, and keeps its data. The receiver first lists its files this way.
 - `block` belongs to the file of the last `create` or `entry`, and `remove` deletes a path.
-- `end` finishes the copy, and carries the checksum of the tree.
+- `end` finishes the transfer, and carries the checksum of the tree. The receiver also ends its list with one.
 """
 
 import os
@@ -88,13 +89,14 @@ class _Sender:
         self._all_settled = False
         # The bytes of all blocks that were sent.
         self.sent = 0
-        # The receiver's tree, as it will be once it has applied everything that was sent.
+        # The receiver's entries by path, as they will be once it has applied everything that was sent.
         self.receiver_tree: tree.Tree = {}
         frame = frames.receive()
         while frame.HasField("entry"):
             self.receiver_tree[frame.entry.path] = frame.entry
             frame = frames.receive()
-        # The receiver's available disk space as [bytes, inodes]. Receivers of older releases send none.
+        # The `end` frame after the list has the receiver's available disk space as [bytes, inodes]. Receivers
+        # of older releases send none.
         self._receiver_space = list(frame.room)
 
     def check_space(self) -> None:

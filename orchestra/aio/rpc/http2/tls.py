@@ -3,7 +3,7 @@
 It is used instead of asyncio's TLS support. It lets a server start TLS after it has seen a connection's first
 bytes, keeps buffers small, and reports why a handshake has failed. In those messages "it" is the peer,
 because they are shown after the peer's address. `causes` has the messages that other modules share, and
-`cause_of` words one for an SSLError. An `ExplainedConnectionError` carries such a message for users.
+`cause_of` returns the message for an SSLError. An `ExplainedConnectionError` carries such a message.
 """
 
 import asyncio
@@ -38,8 +38,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     server_name: on a client, the name or address that the server's certificate must be valid for. None on a
         server.
     on_handshake_done: called once, with "" on success, or with the reason why the handshake has failed.
-    check: receives the server's certificate and its CA certificate as DER, and returns a reason to reject it,
-        or "".
+    check: receives the server's certificate and the trusted CA certificate at the end of its chain, both as
+        DER, and returns a reason to reject the server, or "".
     make_http1: creates the protocol object to use instead of `protocol` if ALPN has not selected HTTP/2.
     use_small_buffers: processes data in small chunks, which takes more time but less memory.
     """

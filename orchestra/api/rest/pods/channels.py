@@ -68,6 +68,7 @@ async def serve(connection: MultiplexedConnection, work: Awaitable[None], grace_
         await connection.listen()
         await asyncio.sleep(grace_seconds)
 
+    # This waits until one of the two has ended, and cancels the other.
     await first_of(work, listen())
     await connection.close()
 
@@ -76,7 +77,8 @@ async def deliver(inbox: Pipe, data: bytes, keep_alive: Callable[[], Awaitable[N
     """Puts a client's bytes into an inbox, and waits while the inbox is full.
 
     Meanwhile nothing is read from the connection, so the client's pings get no answers. `keep_alive` is
-    called periodically to write to the connection instead. It also fails if the client has disconnected.
+    called periodically to write to the connection instead. That write fails if the client has disconnected,
+    which would otherwise go unnoticed.
     """
     inbox.put(data)
     while inbox.is_full:

@@ -38,9 +38,11 @@ from orchestra.store.objects import ObjectStore
 
 _PROTOCOL: Final = "portforward.k8s.io"
 _TUNNELLED_PROTOCOL: Final = f"SPDY/3.1+{_PROTOCOL}"
-# The most ports on one WebSocket. Each has two channels, and a channel's number must fit into one character.
+# The most ports on one WebSocket. Each has two channels, and the base64 protocol writes a channel's number as
+# one ASCII character, counting from "0".
 _PORTS_MAX: Final = 40
-# After the client has closed or reset a connection, the bytes that it sent have this long to reach the pod.
+# After the client has closed its WebSocket or reset a SPDY data stream, the bytes that it sent have this long
+# to reach the pod.
 _FLUSH_SECONDS: Final = 1.0
 
 
@@ -77,6 +79,7 @@ class PortForwardHandler:
         socket = await call.request.websocket(protocol, is_bulk=True)
         # Even channels carry data, and odd ones errors. The first message on each is the number of its port.
         data_channel_numbers = range(0, 2 * len(ports), 2)
+        # The client's input is kept only for the data channels, and dropped on the others.
         connection = WebSocketConnection(socket, protocol, 2 * len(ports), data_channel_numbers)
         for number, channel in enumerate(connection.channels):
             await channel.write(ports[number // 2].to_bytes(2, "little"))
@@ -132,7 +135,7 @@ class PortForwardHandler:
 class _SpdyForward:
     """Port forwarding over SPDY.
 
-    For each connection, the client opens a data stream and an error stream with the same `requestID` header.
+    For each TCP connection, the client opens a data and an error stream with the same `requestID` header.
     """
 
     def __init__(self, handler: PortForwardHandler, call: RestCall, transport: SpdyTransport) -> None:
@@ -140,8 +143,8 @@ class _SpdyForward:
         self._call = call
         self._connection = SpdyConnection(transport, self._accept)
         self._tasks = asyncio.TaskGroup()
-        # The connections of which only one stream is open so far, by request ID. Each value has the type of
-        # that stream, and a future for the other stream.
+        # The TCP connections of which only one stream is open so far, by request ID. Each value has the type
+        # of that stream, and a future for the other stream.
         self._unpaired: dict[str, tuple[str, asyncio.Future[StreamChannel]]] = {}
         self._running: set[asyncio.Task[None]] = set()
 
@@ -156,7 +159,7 @@ class _SpdyForward:
         await self._connection.close()
 
     def _accept(self, channel: StreamChannel, headers: Mapping[str, str]) -> bool:
-        """Pairs a new stream with the other one of its connection. Returns False to refuse the stream."""
+        """Pairs a new stream with the other one of its request ID. Returns False to refuse the stream."""
         type_ = headers.get("streamtype")
         request_id = headers.get("requestid", "")
         port = _parse_port(headers.get("port", ""))
@@ -186,7 +189,7 @@ class _SpdyForward:
         type_: str,
         second: "asyncio.Future[StreamChannel]",
     ) -> None:
-        """Waits for a connection's second stream, and relays the connection. `type_` is that of the first."""
+        """Waits for the second stream, and relays the TCP connection. `type_` is that of the first stream."""
         await asyncio.wait((second,), timeout=OPEN_TIMEOUT_SECONDS)
         channels = [first]
         if second.done():

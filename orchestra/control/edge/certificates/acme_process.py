@@ -147,7 +147,10 @@ def _authorization_failure(authorization: messages.Authorization) -> OrderFailed
 
 
 class AcmeSession:
-    """The steps of one order, in the order of the calls. A new leader repeats them with the order's URL."""
+    """The steps of one ACME order, as methods in the sequence in which they are called.
+
+    A new leader resumes an order by passing its URL to `challenges`.
+    """
 
     def __init__(self) -> None:
         self.net = _Network(alg=ES256, user_agent="orchestra", timeout=_REQUEST_SECONDS)
@@ -157,7 +160,7 @@ class AcmeSession:
         self._unanswered: list[messages.ChallengeBody] = []
 
     def open(self, directory: str, ca_file: str) -> int:
-        """Reads the ACME directory, and returns the authority's Unix time."""
+        """Reads the ACME directory at the URL `directory`, and returns the authority's Unix time."""
         self.net.verify_ssl = ca_file or True  # type: ignore[assignment]
         self._client = client.ClientV2(client.ClientV2.get_directory(directory, self.net), self.net)
         return self.net.date()
@@ -165,6 +168,7 @@ class AcmeSession:
     def sign_in(self, key: str, email: str, binding_id: str, binding_key: str) -> None:
         """Finds the account of a key, or creates it and thereby accepts the authority's terms of service.
 
+        key: the account's private key.
         binding_id, binding_key: the external account binding (RFC 8555, §7.3.4), or "".
         """
         self.net.key = account_key = JWK.load(key.encode())
@@ -197,7 +201,10 @@ class AcmeSession:
         return self.net.post(url, body, new_nonce_url=self._client.directory["newNonce"])
 
     def order(self, hosts: list[str], replaces: str) -> str:
-        """Creates an order, and returns its URL. `replaces` is the ID of the certificate to renew, or ""."""
+        """Creates an order, and returns its URL.
+
+        `replaces` is the ID (RFC 9773, §4.1) of the certificate to renew, or "".
+        """
         names = [messages.Identifier(typ=messages.IDENTIFIER_FQDN, value=host) for host in hosts]
         url = self._client.directory["newOrder"]
         try:
@@ -313,7 +320,10 @@ class AcmeSession:
             raise _authorization_failure(ended)
 
     def finish(self, key: str, hosts: list[str]) -> str:
-        """Finalizes the order, unless that was already done, and returns the certificate chain as PEM."""
+        """Finalizes the order, unless that was already done, and returns the certificate chain as PEM.
+
+        `key` is the new certificate's private key as PEM, not the account's.
+        """
         request = x509.load_pem_x509_csr(crypto_util.make_csr(key.encode(), hosts))
         deadline = time.monotonic() + _POLL_SECONDS
         poll_count = 0

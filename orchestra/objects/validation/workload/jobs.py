@@ -1,4 +1,4 @@
-"""Validates a Job's spec and its updates, for the strategies of Jobs and CronJobs.
+"""Validates a Job's spec and its updates, for writes of Jobs and CronJobs.
 
 An error that is reported through `errors.lenient` breaks a rule that Kubernetes has and Orchestra 0.4.0 did
 not. It rejects a write through the Kubernetes REST API. A write through Orchestra's own gRPC API, or by one
@@ -21,7 +21,8 @@ from orchestra.pb import batch, core
 
 # These two limits keep the lists of indexes in a Job's status within the maximum size of an object.
 _INDEXES_MAX = 100_000
-# Applies to a Job with more than _INDEXES_MAX completions.
+# The limit on maxFailedIndexes for a Job with more than _INDEXES_MAX completions. With backoffLimitPerIndex,
+# it also limits that Job's parallelism.
 _LARGE_JOB_FAILED_INDEXES_MAX = 10_000
 _RULES_MAX = 20
 _EXIT_CODES_MAX = 255

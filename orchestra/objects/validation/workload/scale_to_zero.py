@@ -1,8 +1,9 @@
 """Validates the annotations for scale to zero, and warns where they have no effect.
 
-A workload with the annotation SLEEP_AFTER *falls asleep* (is scaled to zero replicas) when it has been idle
-for that long, and *wakes* at the next connection. While it sleeps, the annotation ASLEEP records the replica
-count to restore. `orchestra.objects.generic.validation` calls this module. See docs/scale-to-zero.md.
+A workload with the annotation SLEEP_AFTER (orchestra.dev/sleep-after) *falls asleep* (is scaled to zero
+replicas) when it has been idle for that long, and *wakes* at the next connection. While it sleeps, the
+annotation ASLEEP (orchestra.dev/asleep) records the replica count to restore.
+`orchestra.objects.generic.validation` calls this module. See docs/scale-to-zero.md.
 """
 
 from collections.abc import Iterator, Mapping

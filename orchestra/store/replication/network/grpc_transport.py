@@ -62,7 +62,8 @@ class GrpcTransport:
         # The addresses of peers that are not in that membership but have an open stream to this member.
         self._unlisted_peers: dict[int, tuple[str, ...]] = {}
         # For each unreachable member that has connected and announced new addresses: its addresses in the
-        # membership at that time, and the new ones. The new ones are used until the former change.
+        # membership at that time, and the new ones. The new ones are tried first, until the membership has
+        # different addresses for that member.
         self._moved: dict[int, tuple[tuple[str, ...], tuple[str, ...]]] = {}
         # Fallback addresses; see `identify`.
         self._hints: Mapping[int, Sequence[str]] = {}
@@ -99,7 +100,7 @@ class GrpcTransport:
         self._start_if_ready()
 
     def connect(self, peers: Mapping[int, Sequence[str]]) -> None:
-        """Sets the other members and their addresses, and closes the links to any others."""
+        """Sets the other members and their addresses, and opens and closes links accordingly."""
         self._peers = {peer: tuple(addresses) for peer, addresses in peers.items()}
         self._sync_links()
 
@@ -193,6 +194,8 @@ class GrpcTransport:
 
         Two processes that run on copies of one data directory have the same member id, and could both vote.
         """
+        # The link's `address` is the one that it dialled last, and its `incarnation` is that of the process
+        # to which it connected last, or "" if that is unknown.
         link = self._links.get(peer)
         if link is None or not link.is_open or not addresses or link.address in addresses:
             return ""

@@ -4,18 +4,20 @@ A host is one host name on a front (a listening port), with its rules in order o
 `routes_v1.proto`. `plan.py` calls `plan_host`. This module does no I/O.
 
 HAProxy routes by look-ups in one map, because a map can be changed without a reload. It searches the hosts
-level by level, from exact names to the shortest wildcard. At each level a request's key is
-`HOST:FRONT.LEVEL/PATH?`, and the longest entry that is a prefix of that key wins. An entry's value, its
+level by level, from exact names to the shortest wildcard. At each level it looks up the string
+`HOST:FRONT.LEVEL/PATH?`, and the longest entry that is a prefix of that string wins. An entry's value, its
 target, is one of:
 
-    bKEY[:TEXT]     a backend, perhaps with the text of a fixed response
-    /wKEY           a weighted choice: the entry that is a prefix of /wKEY:RANDOM has the backend
-    /cKEY:HOST      a chain: the entry /cKEY:HOST:NUMBER. has the target of the chain's first matching rule
+    bHASH[:TEXT]      a backend, perhaps with the text of a fixed response; bHASH is the backend's `key`
+    /wHASH            a weighted choice: the entry that is a prefix of /wHASH:RANDOM has the backend
+    /cCHAIN:HOSTHASH  a chain: the entry /cCHAIN:HOSTHASH:N. has the target of the chain's rule number N
 
-A chain is a list of conditional rules in the frontend. It is needed for matches that a map cannot express:
-patterns (regular expressions), methods, headers and query parameters. Only paths whose first rule has such
-conditions lead to a chain. Hosts with the same conditions share one chain. The variable txn.to holds a
-request's current target.
+CHAIN is the level and a hash of the chain's conditions. HOSTHASH is a hash of `HOST:FRONT.LEVEL`.
+
+A chain is a list of conditional rules in the frontend, of which the first that matches wins. It is needed for
+matches that a map cannot express: patterns (regular expressions), methods, headers and query parameters. Only
+paths whose first rule has such conditions lead to a chain. Hosts with the same conditions share one chain.
+The variable txn.to holds a request's current target.
 
 A "test" is one condition in HAProxy's ACL syntax. `path_tests` returns those for a rule's path, and
 `other_tests` those for its method, headers and query parameters. A rule is "unservable" if HAProxy cannot
@@ -50,7 +52,7 @@ from orchestra_agent.network.ingress.haproxy.paths import normalized_path
 EXACT: Final = 0
 ONE_LABEL: Final = 1
 ALL_NAMES: Final = 1000
-# The pseudo-level of ACL definitions, which must precede the rules that use them.
+# Stands in place of a level in a `Step` that defines an ACL. Such steps precede the rules that use the ACL.
 DEFINITIONS: Final = -1
 # A weighted choice picks a random number from 10000 to 19999, so that all numbers have the same length.
 WEIGHT_RANGE: Final = 10_000
@@ -60,8 +62,8 @@ _MATCHED_BYTES_MAX: Final = 4096
 # A valid host name, a wildcard, or the empty name.
 HOST_NAME_PATTERN: Final = re.compile(r"(\*\.)?[-a-z0-9_]{1,253}(\.[-a-z0-9_]{1,253}){0,126}|")
 
-# A part of a frontend: (the front's id, the level, the lines). A step without lines only requests the map
-# look-up for its level.
+# A part of a frontend: (its name from `front_id`, the level, the lines). A step without lines only requests
+# the map look-up for its level.
 Step = tuple[str, int, str]
 
 
@@ -71,11 +73,11 @@ class HostPlan:
 
     # The entries of the map.
     entries: dict[str, str] = field(default_factory=dict)
-    # By their keys.
+    # By `BackendSpec.key`, the name by which map entries refer to a backend.
     backends: dict[str, BackendSpec] = field(default_factory=dict)
     steps: set[Step] = field(default_factory=set)
-    # The pieces of configuration that contain users' texts. HAProxy has to validate them, and may reject
-    # them.
+    # The backend sections and ACL definitions. They contain values from users' routing rules, such as
+    # patterns and headers, so HAProxy has to validate them, and may reject them.
     snippets: set[str] = field(default_factory=set)
     # Why a rule cannot be served, by the KIND/NAMESPACE/NAME of the object that it came from.
     refused: dict[str, str] = field(default_factory=dict)
@@ -84,9 +86,10 @@ class HostPlan:
 class _Rule(NamedTuple):
     """A compiled routing rule."""
 
-    # The path's part of a map key: "PATH/" for a prefix, "PATH?" for an exact path, and "/" for a pattern.
+    # The "path key", with which its map entry ends: "PATH/" for a prefix, "PATH?" for an exact path, and "/"
+    # for a pattern.
     key: str
-    # Whether the key alone does not decide a match, so that the rule needs a chain.
+    # Whether the path key alone does not decide a match, so that the rule needs a chain.
     is_conditional: bool
     # The lines that define its ACLs, by their names.
     acls: dict[str, str]
@@ -102,7 +105,7 @@ def front_id(name: str) -> str:
 
 
 def level_mark(front: str, level: int) -> str:
-    """Returns the part of a map key between the host name and the path. A host name has no colon."""
+    """Returns the part of a map entry between the host name and the path. A host name has no colon."""
     return f":{front}.{level}"
 
 
@@ -153,7 +156,7 @@ def plan_host(host: routes.Host, front: routes.Front, rejected: Mapping[str, str
     for key, target in direct.items():
         entry = start + key
         plan.entries[entry] = target or own_chain
-        # The prefix /a/ also matches the path /a, whose key ends with "/a?".
+        # The prefix /a/ also matches the path /a, which is looked up as "/a?".
         if key.endswith("/") and key != "/":
             plan.entries.setdefault(entry[:-1] + "?", plan.entries[entry])
     return plan
@@ -168,7 +171,7 @@ def _level(host: routes.Host) -> int:
 
 def _resolve_targets(rules: list[_Rule]) -> tuple[dict[str, str], list[_Rule]]:
     """Returns the target of each path key ("" for the chain), and the rules that the chain needs."""
-    # For each key, the index of its first rule, and of its first rule without conditions.
+    # For each path key, the index of its first rule, and of its first rule without conditions.
     first: dict[str, int] = {}
     first_certain: dict[str, int] = {}
     for number, rule in enumerate(rules):
@@ -176,7 +179,7 @@ def _resolve_targets(rules: list[_Rule]) -> tuple[dict[str, str], list[_Rule]]:
         if not rule.is_conditional:
             first_certain.setdefault(rule.key, number)
     direct: dict[str, str] = {}
-    # For each key, the highest index at which a request can still reach one of its rules in the chain.
+    # For each path key, the highest index at which a request can still reach one of its rules in the chain.
     reached: dict[str, int] = {}
     for key in first:
         covering = [each for each in _covering_keys(key) if each in first]
@@ -190,7 +193,7 @@ def _resolve_targets(rules: list[_Rule]) -> tuple[dict[str, str], list[_Rule]]:
 
 
 def _covering_keys(key: str) -> Iterator[str]:
-    """Yields the keys of all rules that also match the paths of this key: itself and its parent prefixes."""
+    """Yields the path keys of all rules that also match this key's paths: itself and its parent prefixes."""
     yield key
     path = key[:-1] + "/"
     yield from (path[: slash.end()] for slash in re.finditer("/", path))
@@ -217,7 +220,7 @@ def _error_rule(rule: routes.Rule, rejected: Mapping[str, str], plan: HostPlan) 
     backend = backends.unservable_backend(rule)
     plan.snippets.update(acls.values())
     plan.backends[backend.key] = backend
-    # The key "/" makes the chain check this rule before every later rule, whatever that rule's path is.
+    # The path key "/" makes the chain check this rule before every later rule, whatever that rule's path is.
     return _Rule("/", bool(acls), acls, backend.key, rule.path.type == routes.Match.PATTERN, is_widened)
 
 
@@ -266,7 +269,7 @@ def _compile(rule: routes.Rule, front: routes.Front, rejected: Mapping[str, str]
 
 
 def _target(weights: Mapping[BackendSpec, int], entries: dict[str, str]) -> str:
-    """Returns the key of the only backend, or else that of a weighted choice, whose entries it adds.
+    """Returns the target for a rule's backends: the only one, or a weighted choice, whose entries it adds.
 
     Each backend gets a range of the random numbers in proportion to its weight. A range is written as few
     decimal prefixes: the entry "12" covers 12000 to 12999.

@@ -31,11 +31,12 @@ def fork_into(group: str) -> int:
 
 
 def can_fork_into(group: str) -> bool:
-    """Tests whether `fork_into` works, by forking a child that exits at once.
+    """Tests whether `fork_into` works, by forking a process that exits at once.
 
-    Some kernels kill such a child if a neighboring cgroup was killed earlier (through its file cgroup.kill).
+    Some kernels kill that process if a neighboring cgroup was killed earlier (through its file cgroup.kill).
     """
-    # The test uses a child cgroup, because a cgroup whose children have controllers cannot have processes.
+    # The test uses a new cgroup below `group`, because a cgroup that enables controllers in its
+    # cgroup.subtree_control cannot have processes itself.
     trial = f"{group}/trial"
     try:
         cgroupfs.make(trial)

@@ -1,15 +1,19 @@
 """Mounts volumes in a container's root, between fork and exec, in its own mount namespace.
 
-A missing mount point is created in the container's writable layer, or in the volume above it. If its
-directory is one of the node's and read-only, that directory is "mirrored": a small tmpfs covers it, shows
-each of its entries (by bind mounts; symlinks are copied), and has room for mount points.
+It runs after the change to the container's root, but before the node's root is unmounted in that namespace.
+
+A missing mount point is created in the container's writable layer, or in the volume `above` it: the last
+mounted volume that contains its path. If its directory is one of the node's and read-only, that directory is
+"mirrored": a small tmpfs covers it, shows each of its entries (by bind mounts; symlinks are copied), and has
+room for mount points.
 
 A `MountSpec` mounts the path `source` at `target`. The source is the volume's directory, `volume`, or a path
-in it. `in_image` means that the container's root is an image and not the node's own files, and `follows_host`
-is mountPropagation HostToContainer. `is_recursive` means that `read_only` also applies to the mounts below
-the source. `flags` may have MS_NOSUID, MS_NODEV and MS_NOEXEC. Its `kind` is one of these:
+in it. `in_image` means that the container's root is an image and not the node's own files. `follows_host` is
+mountPropagation HostToContainer, and `is_bidirectional` is Bidirectional. `is_recursive` means that
+`read_only` also applies to the mounts below the source. `flags` may have MS_NOSUID, MS_NODEV and MS_NOEXEC.
+Its `kind` is one of these:
 
-- "node" for a hostPath, and "remote" for a file system that is mounted for the pod;
+- "node" for a hostPath, and "remote" for an NFS export or a block device that is mounted for the pod;
 - "disk" and "memory" for an emptyDir;
 - "files" for a volume whose files the agent writes, such as a ConfigMap, and "secrets" if such a volume
   contains a Secret or a token;
@@ -60,7 +64,7 @@ class _MountedVolume:
 
     @property
     def allows_mount_points(self) -> bool:
-        """Whether it is read-only, but mount points may still be created in it. runc does that in /dev."""
+        """Whether it is read-only, but mount points may be created in it, as runc does in a /dev volume."""
         mount = self.mount
         is_written_by_agent = mount.kind in _WRITTEN_BY_AGENT and mount.source == mount.volume
         return mount.read_only and (
@@ -80,12 +84,13 @@ class _MountedVolume:
 def mount_all(sources: Sequence[tuple[int, MountSpec]]) -> None:
     """Mounts volumes in this process's root, and closes their descriptors. Raises: OSError.
 
-    `sources` has an open descriptor of each mount's source, in the order in which they are to be mounted.
+    `sources` has a detached bind mount (open_tree(2)) of each mount's source, in the order of mounting.
     """
     wanted = []
     for fd, mount in sources:
         if mount.kind == image_volumes.KIND:
-            # Copies the image's files into the volume. The result is -1 if the path must not be covered.
+            # Copies the image's files into the volume. The result is -1, to skip the volume, if its target is
+            # `/` or in one of the kernel's directories, such as /proc.
             fd = image_volumes.fill(fd, mount)
         if fd >= 0:
             wanted.append((fd, mount))
@@ -117,7 +122,7 @@ def _set_options(mounted: _MountedVolume) -> None:
     else:
         propagation = syscalls.MS_SLAVE if mount.follows_host else syscalls.MS_PRIVATE
     syscalls.mount("", opened, "", propagation | MS_REC)
-    # The kubelet mounts its tmpfs volumes with neither flag.
+    # The kubelet mounts its tmpfs volumes with neither nosuid nor nodev.
     clear = MS_NOSUID | MS_NODEV if mount.in_image and mount.kind in _IN_MEMORY else 0
     add = MS_RDONLY if mount.read_only and not mount.is_recursive else 0
     if add or clear:
@@ -177,9 +182,9 @@ def _prepare_mount_point(
 def _replace_key(mount: MountSpec, is_directory: bool, mounted_so_far: Sequence[_MountedVolume]) -> str:
     """Makes room for a mount at a path where a ConfigMap or Secret volume has a key.
 
-    A key is a symlink into a directory that the next update removes, together with every mount in it. So a
-    file is mounted on the symlink itself, whose path is returned. For any other mount the symlink is replaced
-    by a directory, and the result is "", as it is if there is no such key.
+    A key is a symlink into the directory behind `..data`, which the volume's next update removes, together
+    with every mount in it. So a file is mounted on the symlink itself, whose path is returned. For any other
+    mount the symlink is replaced by a directory, and the result is "", as it is if there is no such key.
     """
     above = next(
         (each for each in reversed(mounted_so_far) if mount.target.startswith(f"{each.mount.target}/")), None

@@ -2,9 +2,10 @@
 
 To the master, a dead agent and a dead machine look the same: the agent's stream ends. The spawner (the parent
 of all containers) outlives the agent, so it makes a gRPC call that reports the difference. The master then
-waits for a new agent instead of replacing the node's pods. If the master supports it, the call is held open
-until an agent is back, so that it breaks if the machine goes down after all. The agent encodes the call in
-advance, as bytes of HTTP/2, because the spawner has no gRPC library.
+waits for a new agent instead of replacing the node's pods. If the master supports it, the call is "held
+open": the master answers only when an agent is back or `hold_s` is over, so that it sees the call break if
+the machine goes down after all. The agent encodes the call in advance, as bytes of HTTP/2, because the
+spawner has no gRPC library.
 """
 
 from __future__ import annotations
@@ -58,11 +59,11 @@ class DeathNotice(Serializable):
         self.port = port
         # The bytes to send to host:port.
         self.call = call
-        # How long the call is held open; 0 means until it is answered.
+        # The longest time for which the call is held open. It is 0 for a call that is answered at once.
         self.hold_s = hold_s
         # The server's name, and the files of the CA bundle, the certificate and the key. Empty without TLS.
         self.tls: list[str] = []
-        # When to send the call, by the monotonic clock; 0 while the agent lives.
+        # When to send the call, by the monotonic clock; 0 if none is scheduled.
         self.due = 0.0
         # A pidfd of the process that makes the call, also after that process has exited; -1 for none.
         self.sender = -1
@@ -155,7 +156,7 @@ class DeathNotice(Serializable):
             received = b""
             answered = False
             while True:
-                # Keep reading, because the master treats a call that ends before its answer as cancelled.
+                # Keep reading: if the connection closes before the answer, the master cancels the call.
                 master.settimeout(max(0.01, end - time.monotonic()) if self.hold_s else _ANSWER_S)
                 piece = master.recv(4096)
                 received += piece

@@ -7,8 +7,9 @@ as a failure. A pod is *serving* while it is running and ready.
 
 `AutoscalerObserved` is the input: the autoscaler, its target's scale and pods, the measurements, and the time
 on the monotonic clock (`now_ns`) and on the wall clock (`wall_ns`). `AutoscalerReport` collects the new
-status and the warning events. Its `set` sets a condition, to "True" if `holds`. A metric's *source* is the
-field that its type selects, such as a ResourceMetricSource.
+status and the warning events. Its `set` takes a condition's type, a pair of its reason and message, and
+`holds` for the status "True" or "False". A metric's *source* is the field that its type selects, such as a
+ResourceMetricSource.
 """
 
 from dataclasses import replace
@@ -124,6 +125,7 @@ def _selector_fault(
     except BadRequest as error:
         message = f"couldn't convert selector into a corresponding internal selector object: {error}"
         return ("InvalidSelector", message), ("InvalidSelector", message)
+    # These are the names of the other autoscalers that select some of the same pods.
     if not observed.overlapping_autoscalers:
         return None
     metadata = observed.autoscaler.metadata
@@ -186,6 +188,7 @@ def _plan_from_metrics(
         # recently to be counted.
         may_be_low=any(each.is_brief or each.has_latecomers for each in proposals.values()),
     )
+    # `able_to_scale` and `scaling_limited` are the reason and the message for those two conditions.
     report.set(ABLE_TO_SCALE, result.able_to_scale, holds=True)
     message = f"the HPA was able to successfully calculate a replica count from {name}"
     report.set(SCALING_ACTIVE, (VALID_METRIC, message), holds=True)

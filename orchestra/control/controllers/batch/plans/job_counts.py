@@ -11,10 +11,10 @@ Between any two writes, the pod and the status show which step is next. The succ
 no uids, because adding an index to status.completedIndexes twice does no harm.
 
 A `PodEnding` is a pod that has ended, with a verdict on how it counts: as a success, not at all, or by an
-action of the Job's podFailurePolicy, such as Ignore or FailIndex. Its `failures` are the numbers of counted
-and of ignored failures of the pod's completion index, including this pod. `earlier_failures` returns the same
-pair without the pod itself. `Indexes` is a set of completion indexes, and its method `below` returns those
-that are less than a limit.
+action of the Job's podFailurePolicy. `counts_as_failed` is true for the actions Count, FailIndex and FailJob,
+but not for Ignore. Its `failures` are the numbers of counted and of ignored failures of the pod's completion
+index, including this pod. `earlier_failures` returns the same pair without the pod itself. `Indexes` is a set
+of completion indexes, and its method `below` returns those that are less than a limit.
 """
 
 from collections.abc import Mapping, Sequence

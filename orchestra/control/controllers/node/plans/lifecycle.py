@@ -2,7 +2,7 @@
 
 These are pure functions, which the node lifecycle and taint eviction controllers call. The controllers run on
 the leading *master* (control plane server). Each node's *agent* (its daemon, like the kubelet) keeps a
-connection to that master open.
+connection to that master open, which the conditions' messages call its session.
 
 A node is *lost* as soon as the connection of its agent closes. Its Ready condition becomes Unknown, it gets
 the `unreachable` taint, and its pods become unready. After a short grace period they are evicted, so that
@@ -14,9 +14,9 @@ Unlike in Kubernetes, small numbers are no exception: losing two of three nodes,
 a disruption too. During a disruption, the pods of only one node are evicted at a time. During a full
 disruption, pods also stay ready. Afterwards, the nodes that are still lost get some time to return.
 
-While many nodes are lost, they are *cut off*: their pods are removed from all EndpointSlices without a write
-to the pods. A pod that is about to be deleted is then not marked as unready first, which halves the writes
-before its replacement.
+While many nodes are lost (16 or more by default), but not all, the controller *cuts them off*: their pods are
+removed from all EndpointSlices without a write to the pods. A pod that is about to be deleted is then not
+marked as unready first, which halves the writes before its replacement.
 
 Pods that must never run twice, such as those of StatefulSets, have an annotation that protects them in one of
 two ways (`objects.pods.fencing`). A pod that *needs a lease* runs only while its agent holds a *lease*, which
@@ -105,9 +105,10 @@ class NodeObserved:
     disruption: Disruption = Disruption.NONE
     # When the node was lost. Meaningful only in the state LOST.
     lost_at_ns: int = 0
-    # The next deadline of the state AWAITED, RESTARTING or SHUTTING_DOWN. None in the other states.
+    # For AWAITED and RESTARTING, the agent's deadline for connecting. For SHUTTING_DOWN, the time at which
+    # the critical pods are evicted. None in the other states.
     awaited_until_ns: int | None = None
-    # The time before which a lost node keeps its pods because of a disruption or a wave.
+    # The time until which a lost node keeps its pods because of a disruption or a wave.
     evict_not_before_ns: int = 0
     # The duration of the agent's lease.
     lease_ns: int = LEASE_MS * NS_PER_MS
