@@ -21,8 +21,8 @@ T = TypeVar("T")
 
 # The pause before each long step on the event loop. It suffices for Raft's heartbeats and a few requests.
 _PAUSE_SECONDS: Final = 0.005
-# A worker thread that has used this much CPU time sleeps for as long. That frees the GIL, so that the event
-# loop can exchange Raft's messages with the other masters.
+# Each time a worker thread has used this many seconds of CPU time, it sleeps for this many seconds. That
+# frees the GIL, so that the event loop can exchange Raft's messages with the other control-plane servers.
 _THREAD_PAUSE_SECONDS: Final = 0.05
 
 
@@ -39,7 +39,7 @@ class LongStepPacer:
 
 
 class FlowAccount:
-    """The current request's handle to API Priority and Fairness, which provides a subclass.
+    """The current request's handle to the code for API Priority and Fairness, which subclasses this class.
 
     This base class does nothing, and stands for work that has no limits.
     """
@@ -58,7 +58,7 @@ class FlowAccount:
         """Charges the flow for a thread's work from `began`, a value of `time.monotonic()`, until now."""
 
 
-# Flow control sets it in the task of each request that has limits.
+# The code for API Priority and Fairness sets it in the task of each request that has limits.
 CURRENT_FLOW_ACCOUNT: Final[ContextVar[FlowAccount]] = ContextVar("account", default=FlowAccount())  # noqa: B039 - it has no state
 
 # The locks of `compute_in_thread`, while they are in use. Each queue has a lock with the key (event loop,
@@ -83,7 +83,7 @@ async def compute_in_thread(work: Callable[[], T], queue_name: str) -> T:
             return await in_thread(_run_with_pauses, work, threading.get_ident())
         finally:
             account.charge(began)
-            # This schedules a release of the memory that the work has left unused.
+            # In a few seconds, the process collects garbage, and may return free pages to the kernel.
             release_memory_soon()
 
 

@@ -28,7 +28,7 @@ class Output:
     # From stdout, a terminal or a port.
     data: bytes = b""
     stderr: bytes = b""
-    # Whether the pod has closed its sending side of a port's connection.
+    # Whether the program in the pod has shut down its sending side of the TCP connection to a port.
     ended: bool = False
 
 
@@ -52,8 +52,9 @@ class Exchange(Stream):
             print(command.exit_code)
 
     Entering the context returns once the command runs, the container is attached, or the port is connected;
-    leaving it disconnects. Every method raises ApiError.
-    It buffers only one message, so a command blocks while its output is not read.
+    leaving it disconnects. Entering and reading raise ApiError. `send`, `end` and `resize` ignore a failure
+    of the call, which the next read raises. Only one received message is buffered, so a command blocks while
+    its output is not read.
     """
 
     def __init__(self, connection: Connection, request: streams.StreamRequest) -> None:
@@ -87,7 +88,8 @@ class Exchange(Stream):
                 if not (failure.unsent or failure.api_error.not_done):
                     raise failure.api_error from None
                 self._connection.fail_over(endpoint)
-                # If a server has `answered`, the retries may last longer, to outlast a leader election.
+                # If the request has reached a server (`answered`), the retries may go on for longer, to
+                # outlast a leader election.
                 if not await attempts.wait_for_retry(answered=not failure.unsent):
                     raise failure.api_error from None
             else:

@@ -44,9 +44,9 @@ _ATTRIBUTE: Final = struct.Struct("=HH")
 # The sizes of one read, for replies and for notifications.
 _READ_BYTES: Final = 1 << 16
 _NOTIFICATION_BYTES: Final = 8192
-# The kernel queues all notifications of an nftables transaction at once, and even a node without Services
-# overflows the default buffer when it writes its tables. A full socket also drops the notifications of other
-# programs' changes until it is read. The buffer takes memory only while notifications wait in it.
+# The kernel queues all notifications of an nftables transaction at once. When the agent writes its nftables
+# tables, they overflow the default buffer, even in a cluster without Services. A full socket also drops the
+# notifications of other programs' changes until it is read. The buffer takes memory only while it is filled.
 _NOTIFICATION_BUFFER_BYTES: Final = 16 << 20
 # The old form of SO_RCVTIMEO always takes two C longs, even on a 32-bit system whose time_t has 64 bits.
 _SO_RCVTIMEO_OLD: Final = 20
@@ -144,7 +144,7 @@ class Netlink:
         _set_receive_buffer(self._socket, buffer_bytes)
 
     def receive_pending(self, limit: int) -> Iterator[tuple[int, bytes]]:
-        """Yields the type and the body of up to `limit` queued messages. Each datagram must contain one."""
+        """Yields the type and the body of up to `limit` queued messages. It assumes one per datagram."""
         for _ in range(limit):
             try:
                 datagram = self._socket.recv(_NOTIFICATION_BYTES)

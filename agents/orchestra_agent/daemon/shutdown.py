@@ -42,7 +42,8 @@ class AgentShutdown:
     store: NodeStateStore
     # Prepares the "death notice": the spawner's call that tells a master that the pods run without an agent.
     death_notice: DeathNoticeUpdater
-    # Called before the agent stops its pods. The agent starts and reports no pods from then on.
+    # Called before the agent stops its pods. From then on, the agent starts no pod and reports no pod's
+    # status, so that the stopped pods do not look failed.
     close: Callable[[], None]
 
     async def run(self) -> bool:
@@ -62,8 +63,9 @@ class AgentShutdown:
             await self.registry.stop_all(self.settings.exit_grace_seconds)
             return True
         await self._flush()
-        # `attended` announces that the spawner will keep the death notice's call open, as proof that the
-        # machine is still up. If that call does not come, the master concludes that the machine is down.
+        # `attended` announces that the spawner will make the death notice's call and keep it open, as proof
+        # that the machine is still up. If the call does not come, the master concludes that the machine is
+        # down. `stays_open` is false if the master or the spawner is too old for a call that stays open.
         attended = self.death_notice.stays_open and self._is_any_running()
         await self.session.say_goodbye(restarting_s=RESTART_SECONDS, attended=attended)
         if len(self.registry):
@@ -86,8 +88,8 @@ class AgentShutdown:
         # `moved` is whether the master has begun to move the pods.
         moved = await node_shutdown.move_pods(self.session, self.registry, seconds, critical_s)
         left_s = seconds - critical_s - (loop.time() - began)
-        # A replicated volume has a periodic copy on another node. Wait until the volumes of the moved pods
-        # have been copied once more, so that they can fail over to those nodes.
+        # Orchestra periodically copies a "replicated" volume to other nodes. Wait until those of the stopped
+        # pods have been copied once more, so that the pods' replacements can start there without losing data.
         await node_shutdown.wait_for_last_copies(
             self.session, self.registry, self.volumes, self.settings.name, left_s
         )

@@ -1,14 +1,16 @@
 """Sends the agent's requests to the spawner, matches the replies to them, and receives the spawner's events.
 
-The spawner is the process that runs the node's containers. `local.LocalRuntime` is the only user of this
-client, and `spawner.protocol` defines the messages. A "command" is a program that is executed in a running
-container, as by `kubectl exec`. The times `started_ns` and `exited_ns` are nanoseconds since the Unix epoch.
+This code runs in the agent, the node's daemon. The spawner is a separate process, which runs the node's
+containers and outlives the agent. `local.LocalRuntime` is the only user of this client, and
+`spawner.protocol` defines the messages. A "command" is a program that is executed in a running container, as
+by `kubectl exec`. The times `started_ns` and `exited_ns` are nanoseconds since the Unix epoch.
 
 Most operations do what their names say. These are the others:
 
-- `renew` replaces the spawner's code. `list` returns all that a newly started agent takes over.
-- `open` and `close` create and end a pod's sandbox. `network` returns a descriptor of its network namespace,
-  and `file` returns one for rewriting a file that was passed to `open`.
+- `renew` makes the spawner run another version's code. `list` returns all that a new agent takes over.
+- `open` and `close` create and end a pod's sandbox. `network` returns a file descriptor of its network
+  namespace, and `file` a descriptor for rewriting one of the files, such as /etc/hosts, that `open` created.
+- `attach` returns descriptors of a container's standard streams, and `end_input` closes its standard input.
 - `remember` keeps a pod's serialized state in the spawner for the next agent, and `forget` drops it.
 - `limit` changes resource limits. `hang_up` ends a command whose client has disconnected.
 - `lease` extends the time until which pods that must never run twice may run on this node.
@@ -75,7 +77,7 @@ class SpawnerClient:
         self._ids = itertools.count(int.from_bytes(os.urandom(6), "big"))
         # The operation and the future reply of each unanswered request, by its id.
         self._pending: dict[int | None, tuple[str, asyncio.Future[protocol.Reply]]] = {}
-        # The future exit code of each running interactive command, by its name.
+        # The future exit code of each running interactive command, by the id that the spawner has given it.
         self._commands: dict[str, asyncio.Future[int]] = {}
         # None means that the spawner is lost. There is one exit for each container, which bounds the queue.
         self._exits: asyncio.Queue[Exit | None] = asyncio.Queue()
@@ -252,7 +254,7 @@ class SpawnerClient:
         if op == "list" and reply["ok"]:
             self._has_list = True
         if future is None or future.done():
-            # The caller has timed out or was cancelled. A command ends when its streams are closed.
+            # The caller has timed out or was cancelled, or an earlier agent has sent the request.
             close_all(fds)
             return
         if not reply["ok"]:
@@ -343,6 +345,7 @@ def _failure_of(reply: protocol.ErrorReply) -> RuntimeFailure:
 def _failed_start(reply: protocol.ProcessErrorReply) -> Exit:
     why = f"{reply['stage']}: {reply['error']}"
     started_ns = reply["started_ns"]
+    # No signal has ended it (0), and it has exited at the time of its start.
     return Exit(reply["container"], reply["pod"], _EXIT_CODE_NOT_RUN, 0, started_ns, started_ns, why)
 
 

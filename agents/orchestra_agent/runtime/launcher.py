@@ -1,7 +1,8 @@
 """Starts the node's spawner, connects to a running one, and kills the processes that a dead one has left.
 
-The spawner is the process that runs the node's containers, and it outlives the agent. Every process of these
-containers carries the node's tag, a random number by which it can be found later (see `process_tags`).
+The spawner is the process that runs the node's containers, and it outlives the agent (the node's daemon).
+Every process of these containers carries the node's tag, a random number by which it can be found later. The
+tag is stored in the unused resource limit RLIMIT_LOCKS, which children inherit (see `process_tags`).
 `LocalRuntime.open` uses this module when the agent starts.
 """
 
@@ -41,9 +42,9 @@ _SPAWNER = Path(spawner.__file__).parent
 # A killed process exits only when it is scheduled, which takes a while on a busy machine.
 _KILL_TIMEOUT_S = 10.0
 _KILL_PAUSE_S = 0.002
-# File descriptors that a new spawner inherits and keeps open. A rootless agent has a helper process that
-# keeps its Linux namespaces alive. It puts its connection to that process here, so that the process lives as
-# long as the spawner.
+# File descriptors that a new spawner inherits and keeps open. An agent that runs without root has a helper
+# process that keeps the agent's Linux namespaces alive. The agent adds its connection to the helper to this
+# list, so that the helper lives as long as the spawner.
 HELD_BY_SPAWNER: list[int] = []
 
 
@@ -91,8 +92,9 @@ class SpawnerFiles:
     def node_tag(self) -> int:
         """Returns the node's tag, which is created at the first start. Repairs the files that store it.
 
-        Without the tag, a dead spawner's processes cannot be found, and masters mistake the agent for that of
-        another machine. So there are two files, and the tag survives damage to either.
+        Without the tag, a dead spawner's processes cannot be found. The agent also registers with it, so that
+        masters can tell a restarted agent from a second one with the same node name. So there are two files,
+        and the tag survives damage to either.
         """
         plain = _read_words(self.tag)
         checked = _read_words(self.tag_copy)
@@ -244,6 +246,7 @@ def start_spawner(files: SpawnerFiles, runtime: str, linger_s: float) -> tuple[i
         connection.close()
         log_path = files.directory / "spawner.log"
         raise RuntimeFailure(answer.removeprefix("!") or f"the spawner did not start: see {log_path}")
-    # In a user namespace, the process that was started has exited, and the spawner is its child.
+    # A spawner without root on the host creates a PID namespace, and has to fork to enter it. The process
+    # that was started here has then exited, and its child is the spawner.
     has_exited = os.waitpid(process.pid, os.WNOHANG)[0] != 0
     return (0 if has_exited else process.pid), connection

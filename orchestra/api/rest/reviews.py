@@ -2,7 +2,7 @@
 
 A client creates a review to ask who a token or the caller is, or what a user may do. The answer is in the
 status of the response, and nothing is stored. The answers come from the `Gate`, which authenticates and
-authorizes every request of a master. `assembly.py` calls `add_reviews`.
+authorizes every request of a master (a control-plane server). `assembly.py` calls `add_reviews`.
 """
 
 from collections.abc import Iterator, Sequence
@@ -62,7 +62,7 @@ def _self_review_rights(call: RestCall, attributes: Attributes) -> Sequence[Attr
 
 async def _read_review(call: RestCall) -> Any:
     """Decodes the body as the route's kind of review, and drops any status in it. Raises: ApiError."""
-    # Only validates the parameter: a review changes nothing anyway.
+    # This only validates the parameter dryRun: a review changes nothing anyway.
     is_dry_run(call.query.all("dryRun"), "CreateOptions")
     review = await call.read_object()
     # Sets the review's namespace from the URL path, and rejects a body that contradicts the path.
@@ -124,6 +124,7 @@ class _Reviews:
                 if reason:
                     status.reason = reason
         except Forbidden as error:
+            # The authorizer refuses to evaluate the user's roles if they have too many rules.
             status.allowed = False
             status.evaluationError = error.message
         return call.object_response(review, 201)
@@ -167,6 +168,7 @@ def _attributes(
         # Attributes with an empty path would describe a resource request.
         return Attributes(spec.nonResourceAttributes.verb, path=spec.nonResourceAttributes.path or "/")
     action = spec.resourceAttributes
+    # A field selector that requires one spec.nodeName matters, because a node may list only its own pods.
     nodes = [
         requirement.values[0]
         for requirement in action.fieldSelector.requirements

@@ -4,9 +4,9 @@ The checks themselves are pure functions in `objects/findings` and `hosts/doctor
 problem with its remedy. A "fatal" finding makes the examination fail, and any other is a warning.
 
 A "master" is a control plane server, and a "member" is a master in the Raft group. A master's "actors" are
-its long-running tasks, a "detour" is a connected node that cannot reach one of the masters, and the "edge" is
-the nodes' proxy for Ingresses and Gateways. An "application" is a workload as the dashboard lists it, and a
-"site" is a host name that the cluster serves.
+its long-running tasks, and a "detour" is a report that a node has a connection to the cluster but cannot
+reach some of the masters. The "edge" is the nodes' proxy for Ingresses and Gateways. An "application" is a
+workload as the dashboard lists it, and a "site" is a host name that the cluster serves.
 """
 
 import asyncio
@@ -67,7 +67,8 @@ class ClusterChecks:
         self.findings: list[Finding] = []
         # A text for each part that could not be examined, with the reason.
         self.skipped: list[str] = []
-        # How far a master's clock is ahead of this machine's, or None if the examination ended early.
+        # The least and the most seconds by which a master's clock may be ahead of this machine's, or None if
+        # the examination ended early.
         self.clock: ClockOffset | None = None
 
     async def run(self) -> None:
@@ -81,7 +82,7 @@ class ClusterChecks:
             self._members = members_list
             views = await self._fetch_views(members_list)
             self.findings += masters.master_findings(members_list, views)
-            # Reports the masters that cannot reach other masters, although those are running.
+            # Reports each master that has no Raft connection to another master which is running.
             self.findings += masters.link_findings(views)
             if members_list and not any(each.leader for each in members_list):
                 self.skipped.append("nodes and pods (no master leads)")
@@ -103,7 +104,7 @@ class ClusterChecks:
         self.clock = ClockOffset(offset_seconds - uncertainty_seconds, offset_seconds + uncertainty_seconds)
 
     async def _fetch_views(self, members: Sequence[api.ClusterMember]) -> masters.Views:
-        """Asks each of several masters for its own list of the members. Returns the lists by member ID."""
+        """Returns each master's own list of the members, by its member ID. A sole master is not asked."""
         asked = [member for member in members if member.api_address and len(members) > 1]
         answers = await asyncio.gather(
             *(fetch_members_from(self._session, each.api_address) for each in asked)
@@ -156,7 +157,7 @@ class ClusterChecks:
                 "routes and network policies", self._check_routes_and_policies(nodes.items if nodes else ())
             )
         security = await self._fetch_or_skip("the cluster's security", client.security_status())
-        # The stage is the cluster's progress from open to SECURE, at which every caller needs credentials.
+        # Turning on authentication takes several stages. At SECURE, every caller needs credentials.
         if security and security.stage != SECURE:
             self.findings.append(_INSECURE_CLUSTER)
 

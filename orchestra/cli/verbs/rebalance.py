@@ -49,6 +49,7 @@ async def _plan_moves(
     """Reads the cluster, and returns the moves that would improve the placement of its pods."""
     client = session.client
     nodes = (await client.list(NODE, "")).items
+    # Orchestra can drain and reboot nodes itself, which moves pods too.
     if node := rebooting_node(nodes):
         raise OrchestraError(f'node "{node}" is being rebooted: rebalance after that')
     namespace = session.namespace if "namespace" in session.given_flags else ""
@@ -66,11 +67,12 @@ async def _plan_moves(
         term.HasField("namespaceSelector") for pod in pods for term in affinity_terms(pod.spec)
     )
     namespaces = (await client.list(NAMESPACE, "")).items if needs_labels else []
-    # The planner also yields None, at the points where a caller could pause.
+    # The planner also yields None, so that a caller can let the event loop run. This command need not.
     return filter(None, plan_moves(nodes, pods, owners, budgets, policies=policies, namespaces=namespaces))
 
 
 def _describe_move(move: Move) -> str:
+    # `targets` names the nodes among which the scheduler will choose. Each is better than the pod's node.
     suffix = " or an equal node" if len(move.targets) > 1 else ""
     return f"moving pod {name_of(move.pod)} to {move.targets[0]}{suffix}: {move.reason}"
 
@@ -83,7 +85,7 @@ async def _evict(session: Session, move: Move, reader: WorkloadReader) -> str:
     for delay_seconds in (0, 0.2, 2):
         await asyncio.sleep(delay_seconds)
         workload = await reader.read()
-        # A workload can spare a pod if it has several replicas, all are ready, and it has no surplus pods.
+        # A workload can spare a pod if it is settled (see `_carry_out`) and has more than one replica.
         if workload is None or not workload.can_spare_one:
             return "its pods have changed"
         try:
@@ -111,7 +113,8 @@ async def _carry_out(session: Session, move: Move) -> str:
     try:
         async with asyncio.timeout(session.options.timeout or None):
             await wait_until_deleted(session.client, move.pod)
-            # A workload is settled when all its replicas are ready, and it has no surplus pods.
+            # A workload is settled when it has exactly spec.replicas pods that are not Succeeded or Failed,
+            # and each of them is ready and not being deleted.
             workload = await reader.until(lambda workload: workload.is_settled)
     except TimeoutError:
         raise OrchestraError(f"timed out waiting for the replacement of pod {name_of(move.pod)}") from None

@@ -2,8 +2,8 @@
 
 For each pod or workload, it reads the cluster, and simulates the scheduler with `control/scheduling/advice`.
 If a pod is *stuck* (gets no node), it measures resource usage, and searches for changes that would help. The
-CLI and the masters' diagnosis (`control/insight/why`) call it. A *subject* is a pod, or a workload with its
-pods.
+CLI calls it, and so does `control/insight/why`, which explains unhealthy objects on the masters (the servers
+of the control plane). A *subject* is a pod, or a workload with its pods.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -34,9 +34,11 @@ class SchedulingResult:
     # The pod or workload in question.
     asked: ApiObject
     answer: SchedulingExplanation
-    # The plural names of the kinds that the user may not list. With any, the simulation is incomplete.
+    # The plural names of the kinds that the user may not list. If there are any, the simulation is
+    # incomplete.
     hidden: Sequence[str]
-    # In that case, the CLI adds the real scheduler's Event about the node that comes closest to fitting.
+    # The message of the real scheduler's Event about the node that comes closest to fitting. The CLI sets it
+    # if `hidden` is not empty and `fits` is False.
     event: str = ""
 
     @property
@@ -54,8 +56,8 @@ class SchedulingResult:
             waiting = [] if answer.pod.spec.nodeName else [answer.pod]
         if not waiting:
             return True
-        # `holds` are the reasons that keep the pod off all nodes. A hold of the kind "scheduler" means that
-        # the pod names another scheduler.
+        # `holds` are the reasons that keep the pod off all nodes, such as a scheduling gate or a quota. A
+        # hold of the kind "scheduler" means that the pod names another scheduler.
         if any(each.kind == "scheduler" for each in answer.holds):
             return None
         if not self.hidden:
@@ -97,8 +99,8 @@ async def explain_scheduling(
         # this uid, or else the first stuck pod.
         answer: SchedulingExplanation = await compute(partial(examine, model, subject, uid))
         if answer.is_stuck and not model.snapshot.hidden:
-            # `nearest` maps the nodes that come closest to fitting to the reasons why they do not. Of those
-            # nodes, these lack a resource.
+            # `nearest` maps the nodes that come closest to fitting to the reasons why they do not.
+            # `full_nodes` are those of them that have too little of a resource left.
             full_nodes = [
                 node
                 for node, reasons in answer.nearest.items()
@@ -110,7 +112,8 @@ async def explain_scheduling(
                 usages = await reader.usages(obj.metadata.namespace, _selector(subject), full_nodes)
             await compute(partial(advise, model, answer, usages))
         if subject.file:
-            # Leave this manifest's pods in the model, so that later objects compete with them.
+            # The object comes from a manifest. Leave its pods in the model, for later objects to compete
+            # with.
             simulate(model, subject)
         results.append(SchedulingResult(obj, answer, model.snapshot.hidden))
     return results

@@ -65,6 +65,7 @@ class DebianArchive:
         """Returns the verified and decompressed package index (the file Packages) of a suite."""
         release_url = f"{url}/dists/{suite}/InRelease"
         folder = f"main/binary-{arch}"
+        # `release` is None unless one of the keys has signed the file. `field` reads a "Name: value" line.
         release = signed_text(await _get(release_url, _RELEASE_BYTES_MAX), self.keys)
         if release is None or packages.field(release, "Codename") != suite:
             raise OrchestraError(f"{_redacted(release_url)} lacks Debian's signature for {suite}")

@@ -9,8 +9,8 @@ A `ServiceLayout` has the child's `role` ("master" or "agent"), and the paths of
 socket and the log. They lie below `root`, which is "/" except in tests. The state file identifies the
 supervisor and the child by their `process_identity`, a string that stays unique even if a pid is reused.
 
-It imports all its code at the start, so that an upgrade cannot change it while it runs. To stay small, it
-uses no asyncio and no third-party library.
+The supervisor imports all its code at the start, so that an upgrade cannot change it while it runs. To stay
+small, it uses no asyncio and no third-party library.
 """
 
 import contextlib
@@ -275,7 +275,8 @@ def main(role: str, root: str, program: str, mode: str, *seconds: str) -> None:
     former = load_state(layout.state)
     if former.supervisor:
         sys.exit(f"error: the {role} has a supervisor already: see orchestra service status {role}")
-    # If the former supervisor was killed, its child still runs, but without a log and a watchdog. Replace it.
+    # If the former supervisor was killed, its child may still run, without a log and a watchdog. It is
+    # stopped here, since this supervisor starts a child of its own.
     stop_process(former.child, timeouts.stop)
     _configure_process(layout)
     if mode == "detach" and os.fork():

@@ -31,7 +31,7 @@ class MemberHealth:
         self._member = member
         self._ask_hello = ask_hello
         self._own_id = int(member.member_id, 16)
-        # The last check's diagnosis of each silent member. All three dictionaries are keyed by member id.
+        # The last check's diagnosis of each silent member. This and the next two are keyed by member id.
         self._diagnoses: dict[int, MemberCondition] = {}
         # The reason that the last check found ("" if healthy), and how many consecutive checks have found it.
         self._checks: dict[int, tuple[str, int]] = {}
@@ -45,6 +45,8 @@ class MemberHealth:
         respond but have a slow disk or are far behind the leader's log.
         """
         own = self._member.disk_condition()
+        # The ids of the leader and of the followers that have responded recently and whose disks accept
+        # writes. It is empty if this member does not lead.
         active = self._member.active_member_ids() or ()
         # A member may have come back since the last check.
         silent = {id_: condition for id_, condition in self._diagnoses.items() if id_ not in active}
@@ -64,7 +66,7 @@ class MemberHealth:
 
     async def _check(self) -> None:
         member = self._member
-        # The leader and its healthy followers, or None if this member does not lead.
+        # The same ids as in `conditions`, or None if this member does not lead.
         active = member.active_member_ids()
         # `started` is false for a member that has been added to the group but has never run.
         silent = [
@@ -86,7 +88,8 @@ class MemberHealth:
         conditions = {
             address: diagnose_silent_member(info.id, address, answer) for address, answer in answers.items()
         }
-        # If the member answers at one of its addresses, that answer counts.
+        # Use the diagnosis for an address at which the member itself has answered, and not another master or
+        # nothing. If there is none, use that for its first address.
         own = (
             conditions[address]
             for address, answer in answers.items()
@@ -119,7 +122,10 @@ class MemberHealth:
 
 
 def _subject(info: MemberInfo) -> coordination.Lease:
-    """Returns the object that Events about a master refer to: a Lease, as for Kubernetes' API servers."""
+    """Returns the object that Events about a master refer to: a Lease, as for Kubernetes' API servers.
+
+    It only supplies the Event's involvedObject, and is not stored.
+    """
     lease = coordination.Lease()
     lease.metadata.name = info.name or f"{info.id:016x}"
     lease.metadata.namespace = "default"

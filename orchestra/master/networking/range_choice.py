@@ -1,8 +1,8 @@
 """Chooses the pod and Service address ranges of a new cluster, and checks flags against a running cluster.
 
 These functions do no I/O; `cluster_ranges.py` calls them. A range that no flag sets is the first candidate
-that overlaps nothing on the machine. Such a pod range also gets a growth limit: the wider range into which it
-may expand when the cluster has more nodes than fit.
+that overlaps nothing on the machine. If no flag sets the pod range, it also gets a growth limit: the wider
+range into which it may expand when the cluster has more nodes than fit.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -25,7 +25,8 @@ _PREFERRED_GROWTH_ADDRESSES = 1 << 21
 def _candidates(flag: str, version: int) -> Iterator[Network]:
     """Yields the ranges to try for a flag, the default first.
 
-    Pod ranges stay out of 10.96.0.0/12, because manifests name cluster IPs there.
+    Pod ranges stay out of 10.96.0.0/12, kubeadm's Service range, because manifests hard-code cluster IPs
+    there.
     """
     if flag == _PODS:
         second_octets = [*range(244, 255), *range(192, 244)]
@@ -69,7 +70,7 @@ def choose(
     used |= dict.fromkeys(own, "another range of this cluster")
     versions = [int(each.version) for each in requested.pods or requested.services] or versions
     notes: list[str] = []
-    # The networks into which a pod range must never grow. An "agent route" is none of them: it goes through
+    # The networks into which a pod range must never grow. They exclude the "agent routes", which go through
     # a device that Orchestra's node daemon (the agent) has created for its pods.
     obstacles = [*(route.network for route in routes if not route.is_agent_route), *own]
     pods = requested.pods or tuple(
@@ -104,8 +105,8 @@ def _first_free_range(
         return (each for each in _candidates(flag, version) if not any(map(each.overlaps, used)))
 
     default = next(_candidates(flag, version))
-    # Room to grow is no reason to leave 10.0.0.0/8, since VPNs and container engines use the other
-    # candidates.
+    # Only candidates in 10.0.0.0/8 are preferred for their room to grow, since VPNs and container engines use
+    # the addresses of the candidates 172.x and 100.x.
     in_10_block = (each for each in free() if each[0].packed[0] == 10)
     with_room = (
         each

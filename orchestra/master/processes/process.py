@@ -48,9 +48,11 @@ class ChildProcess:
         self.connections = connections
         self.pid = popen.pid
         self.is_ready = False
-        # The callers' use of their rate limits at the other processes, which this child has yet to be sent.
+        # How much of their limits the API's clients have used at the master's other processes, as far as this
+        # child has not been sent it yet.
         self.pending_charges = Charges()
-        # The streams that callers have open at this child.
+        # Only its `streams` is used: how many watches, log streams and exec sessions each user has open at
+        # this child. When the child ends, the other processes are told to subtract them.
         self.open_streams = Charges()
         # The exchange intervals since the child's last answer. `parent.py` resets it.
         self.silent_intervals = 0
@@ -80,7 +82,7 @@ class ChildProcess:
         raise OrchestraError(f"the process {self.name} {how}")
 
     async def stop(self) -> None:
-        """Lets the process finish its calls, and kills it if that takes too long. Safe to call twice."""
+        """Asks the child to stop gracefully, and kills it if that takes too long. Safe to call twice."""
         was_ready, self.is_ready = self.is_ready, False
         if was_ready:
             self.link.notify("stop")

@@ -16,7 +16,7 @@ NOT_SUPPORTED: Final = "FieldValueNotSupported"
 PROBLEMS_MAX: Final = 1000
 # A longer value is truncated in a message.
 SHOWN_LENGTH_MAX: Final = 48
-# A message does not show an integer of this size, because Python refuses to format thousands of digits.
+# A message does not show an integer this large or larger: Python refuses to format thousands of digits.
 _SHOWN_INTEGER_LIMIT: Final = 10**40
 
 

@@ -31,9 +31,9 @@ from orchestra.objects.inline_validation import IS_INLINE, TooSlowForInline
 if TYPE_CHECKING:
     from orchestra.pb import admissionregistration
 
-# The total length of one object's expressions. The largest public policies have a tenth of this.
+# The limit on the total length of one object's expressions. The largest published policies have a tenth.
 CHARACTERS_MAX: Final = 256 << 10
-# The total size of their regular expressions, in RE2 instructions. A typical one has fewer than a hundred.
+# The limit on their regular expressions' total RE2 instructions. A typical pattern has fewer than a hundred.
 INSTRUCTIONS_MAX: Final = 2_000_000
 # Each expression counts as this many characters more than its length.
 _OVERHEAD_CHARACTERS: Final = 16
@@ -95,7 +95,8 @@ class AdmissionPrograms:
     """The compiled expressions of a policy or a webhook. The lists correspond to those of ExpressionTexts."""
 
     def __init__(self, source: ExpressionTexts) -> None:
-        # The CEL variables that every expression has. The argument is the type of `params`, if there is one.
+        # The top-level CEL names that every expression can use, such as `object` and `request`, with their
+        # types. The argument is the type of `params`, if there is one.
         declarations = declare_variables(DYN if source.has_params else None)
         self.conditions = [
             compile_one(each, declarations | AUTHORIZER_VARIABLES, BOOL) for each in source.conditions
@@ -110,7 +111,7 @@ class AdmissionPrograms:
         self.validations = [compile_one(each, declarations, BOOL) for each in source.validations]
         self.annotations = [compile_one(each, declarations, STRING, NULL) for each in source.annotations]
         every = (*self.conditions, *self.variables, *self.messages, *self.validations, *self.annotations)
-        # The CEL variables that any expression uses. The caller need not supply values for the others.
+        # The top-level CEL names that any expression uses. The caller need not supply values for the others.
         self.used_variables = {name for each in every if each.program for name in each.program.variables}
 
 
@@ -173,7 +174,7 @@ def compile_all(obj: Any) -> dict[int, AdmissionPrograms]:
 def compile_variables(
     variables: Sequence[tuple[str, str]], declarations: dict[str, CelType]
 ) -> Iterator[Expression]:
-    """Compiles a policy's variables, and declares `variables` in `declarations` for later expressions.
+    """Compiles a policy's spec.variables, and adds the name `variables` to `declarations` if there are any.
 
     Each variable can use the earlier ones. This is a generator, so it has no effect until it is consumed.
     """

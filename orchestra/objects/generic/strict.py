@@ -1,4 +1,4 @@
-"""Kubernetes' rules for writes that Orchestra added after its release 0.4.0, and so does not always enforce.
+"""Rules of Kubernetes that Orchestra's release 0.4.0 did not check, and that only some writes must obey.
 
 They apply only to strict writes: all writes through the REST API, and writes of custom objects through
 Orchestra's own gRPC API. Other writes keep the earlier behaviour, on which existing programs rely. The object
@@ -141,7 +141,7 @@ def annotate(metadata: meta.ObjectMeta, annotations: Mapping[str, str]) -> None:
 
 
 def metadata_violations(new: ApiObject, old: ApiObject) -> list[Violation]:
-    """Returns the violations in the metadata that a write of a subresource has introduced."""
+    """Returns the violations in the metadata that are new after a write of a subresource."""
     if new.metadata == old.metadata:
         return []
     new_errors = FieldErrors()

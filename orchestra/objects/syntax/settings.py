@@ -20,7 +20,10 @@ NULL = "tag:yaml.org,2002:null"
 
 
 def compose(data: bytes) -> yaml.Node | None:
-    """Parses a file in any common encoding, and returns PyYAML's root node, or None. Raises: Unreadable."""
+    """Parses a file in any common encoding. Returns PyYAML's root node, or None for an empty file.
+
+    Raises: Unreadable.
+    """
     text = decode_text(data)
     # JSON may be indented with tabs. In YAML, only the tabs that mean nothing but that PyYAML rejects are
     # removed, such as those on blank lines.
@@ -42,7 +45,8 @@ def compose(data: bytes) -> yaml.Node | None:
 def _invisible_characters(text: str) -> Iterator[tuple[int, str]]:
     """Yields the line number and the character for invisible characters in unquoted values.
 
-    It finds those that replace a space or are at an end of the value, such as a no-break space.
+    It finds those, such as a no-break space, that are at either end of the value, or stand where YAML needs a
+    space: after a list item's "-" or a key's ":".
     """
     if text.isascii():
         return

@@ -45,7 +45,7 @@ def default_class(classes: Iterable[storage.StorageClass]) -> str:
     """Returns the name of the default StorageClass, or "" if there is none.
 
     If several are marked as the default, the newest wins, and of equally new ones the first by name, as in
-    Kubernetes. The built-in class `local` comes last.
+    Kubernetes. Orchestra's built-in class `local` wins only if no other class is marked as the default.
     """
     ranks = (
         (
@@ -123,7 +123,7 @@ def is_reachable(volume: storage.PersistentVolume, node: LabelledNode) -> bool:
 
 def why_not_provisioned(claim: storage.PersistentVolumeClaim, storage_class: storage.StorageClass) -> str:
     """Returns why no volume can be provisioned for a claim, or "" if Orchestra or another provisioner can."""
-    # A class is external unless it names the built-in provisioner, or states that it has none.
+    # A class is external unless its provisioner is the built-in one or kubernetes.io/no-provisioner.
     if volumes.is_external(storage_class):
         return ""
     if storage_class.provisioner != volumes.PROVISIONER:

@@ -1,7 +1,7 @@
 """Signs and verifies ServiceAccount tokens, which are JSON Web Tokens with Kubernetes' claims.
 
 `api/requests/tokens.py` issues tokens, and `access/authn/authenticator.py` checks them. The library joserfc
-is imported lazily, because it has 55 modules and many masters never verify a token.
+is imported lazily, because it has 55 modules and many masters (control-plane servers) never verify a token.
 """
 
 import base64
@@ -27,7 +27,8 @@ if TYPE_CHECKING:
 # The tokens' issuer. It is also an audience of the cluster's API, and the only one that masters of the older
 # release 0.4.0 know. CLUSTER_TLS_NAME is a fixed DNS name that is in the TLS certificate of every API server.
 AUDIENCE: Final = f"https://{CLUSTER_TLS_NAME}"
-# The audiences of a token whose request names none. Programs expect the first, which is kubeadm's default.
+# The audiences of a token whose request names none. The first is kubeadm's default, which programs that were
+# written for Kubernetes expect.
 DEFAULT_AUDIENCES: Final = ("https://kubernetes.default.svc.cluster.local", AUDIENCE)
 # A token for any of these is for the cluster's own API.
 API_AUDIENCES: Final = (*DEFAULT_AUDIENCES, "https://kubernetes.default.svc")
@@ -110,7 +111,7 @@ def verify(token: str, keys: Mapping[str, bytes]) -> Claims:
     from joserfc.errors import JoseError
 
     def key_of(signed: "GuestProtocol") -> "ECKey":
-        # `keys[…]` would insert a missing entry into a protobuf map.
+        # `keys` may be a protobuf map, in which `keys[…]` would create an entry for an unknown ID.
         return _json_web_key(keys.get(signed.headers()["kid"], b""))
 
     try:
@@ -144,9 +145,10 @@ def verify(token: str, keys: Mapping[str, bytes]) -> Claims:
 
 
 def unverified_secret_binding(token: bytes) -> tuple[str, str] | None:
-    """Returns the signing key's ID and the Secret's UID if this is Orchestra's token for a Secret, or None.
+    """Returns the signing key's ID and the UID of the Secret that a token is bound to.
 
-    The signature is not verified, so the result must not be used to grant access.
+    It returns None if the token is malformed, names another issuer, or is bound to no Secret. The signature
+    is not verified, so the result must not be used to grant access.
     """
     try:
         header, content = (

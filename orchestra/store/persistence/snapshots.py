@@ -2,7 +2,8 @@
 
     file header, CHUNK record, CHUNK record, …, END record
 
-`records.py` defines the header and the records, whose indexes start at 1. Each record begins with a "head" of
+`records.py` defines the header and the records. A record's `index` is its position in the file, counted from
+1. Every other index in this module is that of an entry in the Raft log. Each record begins with a "head" of
 fixed size, which gives its length. The chunks are opaque here. The END record contains a BLAKE2b digest of
 everything before it. A backup file of the cluster begins with a snapshot in the same format.
 
@@ -44,8 +45,8 @@ KEPT_SNAPSHOTS = 2
 CHUNK = 1
 END = 2
 DIGEST_BYTES = 32
-# A snapshot is synced after each so many bytes, because one large sync at the end would delay the syncs of
-# the Raft log.
+# A snapshot file is synced each time this many bytes have been written, because one large sync at the end
+# would delay the syncs of the Raft log.
 _SYNC_BYTES = 4 * 1024 * 1024
 # The most zero bytes that may follow the END record in a backup.
 _PADDING_BYTES_MAX = 4096
@@ -136,7 +137,7 @@ class SnapshotWriter:
         self._sealed = True
 
     def chunks(self) -> Iterator[bytes]:
-        """Reads the sealed file back. Raises: Damaged."""
+        """Reads the file back after `seal`. Raises: Damaged."""
         return read_chunks(self._disk, self._unfinished, self._identity)
 
     def commit(self) -> int:

@@ -4,8 +4,8 @@ A cloud's load balancer probes `/healthz` on the health port, 10256, to choose t
 The status port is 10249. `health_ports.py` listens on both, and imports this module at the first request.
 
 ServiceHealth tells whether the node forwards the traffic of Services as it should. If it does not,
-`failing_since` is the Unix time when that began. `is_leaving` means that the node is about to be deleted, and
-`mode` is "nftables" or "userspace".
+`failing_since` is the Unix time since which it has failed to. `is_leaving` means that the node is about to be
+deleted. `mode` is "nftables" or "userspace", and `ip_versions` has the node's IP families: 4, 6 or both.
 
 Source: Kubernetes, pkg/proxy/healthcheck/proxy_health.go.
 """

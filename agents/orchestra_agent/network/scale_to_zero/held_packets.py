@@ -2,10 +2,10 @@
 
 Such a Service has no pods until a client needs it, so the client's first packets are held while one starts.
 
-The packets themselves wait in a netfilter queue in the kernel until the agent gives a *verdict* on each: drop
-it or let it continue. `packet_holder.py` does that, and uses this module to track them. A *frontend*
-(`NatFrontend`) is an IP address, protocol and port of a Service that clients connect to. This module does no
-I/O.
+The packets themselves wait in a netfilter queue in the kernel until the agent (the node's daemon) gives a
+*verdict* on each: drop it or let it continue. `packet_holder.py` does that, and uses this module to track
+them. A *frontend* (`NatFrontend`) is an IP address, protocol and port of a Service that clients connect to.
+This module does no I/O.
 """
 
 from dataclasses import field
@@ -28,7 +28,7 @@ _UDP: Final = PROTOCOL_NUMBERS["UDP"]
 class Packet(NamedTuple):
     """A packet in the kernel's queue: the first packet of a connection, or a UDP datagram."""
 
-    # The packet's id in the queue, by which a verdict refers to it.
+    # The packet's id in the kernel's queue, by which a verdict refers to it.
     number: int
     frontend: NatFrontend
     source: Ip
@@ -46,7 +46,7 @@ _PacketKey = int | tuple[NatFrontend, Ip, int]
 
 @dataclass(slots=True)
 class _ServiceQueue:
-    """The held packets of one Service."""
+    """The records of one Service's held packets. The packets are all in the kernel's queue."""
 
     # Each packet with the time at which it expires, oldest first.
     packets: dict[_PacketKey, tuple[Packet, float]] = field(default_factory=dict)

@@ -1,6 +1,7 @@
 """Passive health checking for the agent's userspace proxy: tracks the endpoints that failed to accept.
 
-The proxy forwards connections to a Service's endpoints where nftables rules cannot.
+The agent is the node's daemon. Its proxy accepts connections at node ports and host ports, and at the
+loopback addresses that replace cluster IPs on a node without a pod network, and forwards them to endpoints.
 
 An endpoint is unhealthy after it has refused a connection or timed out, and the proxy then chooses it last. A
 background task probes it until it accepts, so that no client has to try it. This also works while no master

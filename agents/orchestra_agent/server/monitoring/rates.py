@@ -1,4 +1,4 @@
-"""Computes each pod's CPU rate and memory from two snapshots of cumulative usage.
+"""Computes each pod's CPU rate and memory from two snapshots of its resource usage.
 
 `metering.py` uses it to answer the control plane's requests for the node's metrics.
 """
@@ -14,7 +14,7 @@ from orchestra_agent.runtime.contract import ResourceUsage
 
 @dataclass(frozen=True, slots=True)
 class UsageSnapshot:
-    """The cumulative usage of all pods and containers at one moment."""
+    """The CPU time so far, and the present memory and number of processes, of all pods and containers."""
 
     # The time on the monotonic clock; 0 for the empty snapshot before the first measurement.
     at_ns: int = 0
@@ -44,7 +44,7 @@ def rates(before: UsageSnapshot, after: UsageSnapshot) -> list[metrics.PodUsage]
             fill(pod.usage, name, now)
     for uid, pod in pods.items():
         if uid not in after.usage:
-            # Without control groups a pod is the sum of its containers.
+            # On a node without cgroups, only containers are measured, so their sum stands for the pod.
             for container in pod.containers:
                 pod.usage.cpu_millis += container.usage.cpu_millis
                 pod.usage.memory_bytes += container.usage.memory_bytes

@@ -31,7 +31,7 @@ class VolumeAccess:
     """The parts of the agent that a pod needs to use persistent volumes."""
 
     catalog: VolumeCatalog = field(default_factory=VolumeCatalog)
-    # The path of the spawner's mount namespace, for nsenter; "" if it has none.
+    # The path of the spawner's mount namespace, for nsenter; "" if the spawner has none of its own.
     mount_namespace: str = ""
     # Records an Event about the pod, given a reason and a message.
     record: Callable[[str, str], None] = lambda reason, message: None
@@ -46,7 +46,7 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
     title = f'persistentvolumeclaim "{name}"'
     if claim is None:
         raise VolumeFailure(f"{title} not found")
-    # The claim has the name for one of the pod's ephemeral volumes, but the pod does not own it.
+    # The claim's name is the one generated for an ephemeral volume of the pod, but the pod does not own it.
     if volumes.is_foreign_ephemeral_claim(claim, pod):
         raise VolumeFailure(f"{title} was not created for this pod")
     volume = catalog.volume_of(pod.metadata.namespace, name)
@@ -59,6 +59,7 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
         raise VolumeFailure(OUTDATED_MESSAGE)
     if why := volumes.why_held(volume) or catalog.why_erased(volume.metadata.name):
         raise VolumeFailure(why)
+    # The "unlisted" users are the pods that the master no longer sends to this node.
     if catalog.unlisted_users(volume.metadata.name) - {pod.metadata.uid}:
         raise NotKnownYet(f"a pod that is gone from the API is still stopping, and has {title} open")
     other_users = catalog.users(volume.metadata.name) - {pod.metadata.uid}
@@ -93,7 +94,7 @@ class PersistentVolumes:
         self._spawner_root = spawner_root
         # The volume of each of the pod's claims, by the claim's name.
         self._bound: dict[str, storage.PersistentVolume] = {}
-        # The names of the volumes that another pod was using before this pod.
+        # The names of the PersistentVolumes that another pod was using before this pod.
         self._shared: set[str] = set()
         # The devices that were formatted, and have no Event yet.
         self._formatted: list[Path] = []
@@ -101,6 +102,7 @@ class PersistentVolumes:
     def acquire(self, node: str) -> None:
         """Registers the pod as a user of its claims' volumes. Raises: VolumeFailure, NotKnownYet."""
         pod = self._pod
+        # The volumes of which an earlier call has made this pod the first user. They never count as shared.
         used_first = {volume.metadata.name for volume in self._bound.values()} - self._shared
         self._bound = {
             name: bound_volume(self._catalog, node, pod, name) for name in volumes.claim_names(pod)
@@ -154,7 +156,10 @@ class PersistentVolumes:
         link.symlink_to(path)
 
     def _path(self, volume: storage.PersistentVolume, name: str) -> Path:
-        """Returns the volume's directory or block device. It first mounts the volume if that is needed."""
+        """Returns the volume's directory or block device. It first mounts the volume if that is needed.
+
+        `name` is the volume's name in the pod's spec.volumes.
+        """
         source = volume.spec.persistentVolumeSource
         if volumes.is_provisioned(volume):
             # `existing_data` returns the volume's data folder, and raises VolumeFailure if that is gone.
@@ -177,7 +182,7 @@ class PersistentVolumes:
         return self._mount(volume, name) if is_device and source.HasField("local") else self._visible(path)
 
     def _visible(self, path: Path) -> Path:
-        """Resolves a path of the node, and checks that containers will see the same folder there."""
+        """Resolves a path of the node, and checks that it is the same folder in the spawner's namespace."""
         path = path.resolve()
         check_visible(path, self._spawner_root)
         return path
@@ -206,7 +211,8 @@ class PersistentVolumes:
         """
         folder = Path(f"{self._spawner_root}{self._directory.mounts(self._pod)}")
         with contextlib.suppress(FileNotFoundError):
-            # Removing a mount point from another namespace detaches its mounts. Source: mount_namespaces(7).
+            # The agent is not in the spawner's mount namespace, so it can remove these mount points with
+            # rmdir. That detaches what is mounted on them there. Source: mount_namespaces(7).
             for name in os.listdir(folder):
                 (folder / name).rmdir()
             folder.rmdir()

@@ -1,6 +1,7 @@
 """Computes the files of configMap, secret, downwardAPI and projected volumes, without any I/O.
 
-`pod_volumes.py` calls it, and writes the result with `atomic_writer.py`.
+The node agent's `pod_volumes.py` calls it, and writes the result with `atomic_writer.py`. "The master" is the
+control plane, which sends the node the ConfigMaps and Secrets that its pods refer to.
 
 Source: Kubernetes, "Projected Volumes", "Downward API".
 """
@@ -35,7 +36,7 @@ class VolumeFile:
 
     data: bytes
     mode: int
-    # The file's owner; -1 for the agent's user.
+    # The uid of the file's owner; -1 for the user as which the agent runs.
     user: int = -1
 
 
@@ -159,6 +160,7 @@ def _bundle(
 def _token(
     projection: core.ServiceAccountTokenProjection, default: VolumeFile, inputs: ContentInputs
 ) -> VolumeFile:
+    """Returns a token's file. If the source or the volume sets an owner, it has the volume's default mode."""
     if projection.HasField("user") or default.user >= 0:
         return VolumeFile(
             inputs.tokens(projection),
@@ -171,8 +173,8 @@ def _token(
 def token_file(token: bytes, spec: core.PodSpec, mode: int = _MODE_DEFAULT) -> VolumeFile:
     """Returns the file for a ServiceAccount token.
 
-    As under the kubelet, the mode is 0600 if all containers run as the same runAsUser or the pod has an
-    fsGroup.
+    If all containers have the same runAsUser, that user owns the file. In that case, or if the pod has an
+    fsGroup, the mode is 0600 instead of `mode`, as under the kubelet.
     """
     pod_user = spec.securityContext.runAsUser if spec.securityContext.HasField("runAsUser") else -1
     users = {

@@ -6,8 +6,9 @@ that only a cluster-admin has. A master refuses to start if one of its methods h
 
 `any_user` is the rule that every authenticated caller passes. `requires_orchestra_right` asks for a right in
 Orchestra's own API group, where `members` are the masters and `snapshots` are backups of the store. An agent
-is the node daemon, like the kubelet. CONNECT_AGENT is the right to connect as one, and with a name, to act
-for that node. JOIN_AGENT and JOIN_MASTER are the rights to join the cluster as a node or as a master.
+is the node daemon, like the kubelet. CONNECT_AGENT is the right to connect as one. If its `name` is set, it
+is the right to act for the node of that name. JOIN_AGENT and JOIN_MASTER are the rights to join the cluster
+as a node or as a master.
 """
 
 from collections.abc import Mapping, Sequence
@@ -76,7 +77,7 @@ def _review_access_rule(request: Any) -> Sequence[Attributes]:
 
 def _read_backup_rule(request: Any) -> Sequence[Attributes]:
     read_snapshots = Attributes("get", ORCHESTRA_API_GROUP, "snapshots")
-    # A volume may hold anything, including credentials.
+    # `volumes` asks for the data in volumes too, which may be anything, including credentials.
     return (read_snapshots, EVERYTHING) if request.volumes else (read_snapshots,)
 
 
@@ -118,8 +119,9 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "PromoteMember": _admin_rule("update", "members", "member"),
         "MoveLeader": _admin_rule("update", "members", "member"),
         "Snapshot": requires_orchestra_right("get", "snapshots"),
-        # Returns the root certificate of the cluster's CA for web sites with private host names.
+        # Returns the root certificate of the cluster's CA for web sites with host names such as *.lan.
         "HomeRoot": any_user,
+        # Returns the webhooks and APIServices that do not work.
         "CheckExtensions": lambda request: [
             Attributes("list", kind.group, kind.plural) for kind in _EXTENSIONS
         ],
@@ -137,16 +139,18 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         # With these two, a node's container runtime reports that the agent has died and that the pods still
         # run. Vouch returns at once, and Attend stays open while the pods run without an agent.
         **dict.fromkeys(("Vouch", "Attend"), _named_rule(CONNECT_AGENT, "node")),
+        # Returns other nodes from which the layers of an image can be downloaded.
         "FindImage": requires_right(CONNECT_AGENT),
     },
     "identity.v1.Identity": {
         "Join": _named_rule(JOIN_AGENT, "name"),
+        # Sends a node its new certificate when the present one is out of date.
         "Renew": requires_right(CONNECT_AGENT),
         # The handler checks the rights, which differ for nodes and users.
         "CreateToken": any_user,
     },
     "access.v1.Reviews": {
-        # Authorities returns the CA certificates. The sessions are those of the dashboard.
+        # Authorities returns the CA certificates. The Session methods sign in to and out of the dashboard.
         **dict.fromkeys(("WhoAmI", "CanI", "Rules", "Authorities"), any_user),
         **dict.fromkeys(("CreateSession", "EndSession"), any_user),
         "ReviewAccess": _review_access_rule,
@@ -159,7 +163,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "Revoke": _admin_rule("delete", "credentials", "token", "user", "node", "master"),
         "Status": requires_orchestra_right("get", "security"),
         # Secure turns on authentication in a cluster that has none. RotateAuthority replaces the cluster's
-        # CA. RotateSecretKey replaces the key that encrypts Secrets, and Encrypt extends it to more kinds.
+        # CA. RotateSecretKey replaces the key that encrypts Secrets. Encrypt has more kinds stored encrypted.
         **dict.fromkeys(
             ("Secure", "RotateAuthority", "RotateSecretKey", "Encrypt"), _admin_rule("update", "security")
         ),

@@ -5,7 +5,9 @@ node, so a master needs no network route to pods. `reverse_proxy.py` does the HT
 registers the handlers, and `nodes/proxy` uses `forward` too.
 
 A Service's workload may be scaled to zero while it is idle ("asleep"). A proxied request then wakes it, and
-waits up to HOLD_SECONDS for a ready pod.
+waits up to HOLD_SECONDS for a ready pod. `service_may_sleep` recognizes such a Service by an annotation on
+its EndpointSlices. `keep_service_awake` wakes the workload, waits for a ready endpoint, and keeps the
+workload from being scaled to zero until its block ends.
 
 `call.target` is the parsed URL of the API request, whereas a `Target` is the parsed [SCHEME:]NAME[:PORT].
 """
@@ -60,7 +62,8 @@ def _ready_endpoints(
 class ProxyHandlers:
     """The handlers of the proxy subresources. They accept any HTTP method.
 
-    `pod_streams` opens the streams to the nodes' agents.
+    `pod_streams` opens the streams to the nodes' agents. A handler returns None if it has already sent the
+    response to the client itself.
     """
 
     def __init__(self, objects: ObjectStore, pod_streams: PodStreams) -> None:
@@ -93,7 +96,8 @@ class ProxyHandlers:
                     await stack.enter_async_context(
                         keep_service_awake(self._pod_streams, namespace, target.name)
                     )
-                    # The endpoints may just have been withdrawn for scaling down. They return within moments.
+                    # The endpoints may just have been removed from the EndpointSlices, in preparation for
+                    # scaling to zero. Now that the Service is in use, they are soon listed again.
                     # `are_connections_held` is true while the workload may sleep and no endpoint is ready.
                     slices = await self._slices(service)
                     while are_connections_held(slices):
@@ -120,8 +124,8 @@ class ProxyHandlers:
                 pod = await self._objects.get(POD, call.target.namespace, name)
             except NotFound:
                 continue
-            # If the node has mapped the container's port to a port of its own, the EndpointSlice lists the
-            # latter. The stream must name the containerPort.
+            # If the node has mapped the container's port to a host port, the EndpointSlice lists the host
+            # port. The stream must name the containerPort.
             return await self._to_pod_port(call, target, pod, declared_port(pod, number))
         raise Unavailable(_no_endpoints_message(call))
 
@@ -136,7 +140,7 @@ class ProxyHandlers:
     async def forward(
         self, call: RestCall, scheme: str, stream_request: streams.StreamRequest, address: str
     ) -> HttpResponse | None:
-        """Proxies a request to the port that `stream_request` names. `address` is the pod's or node's own."""
+        """Proxies a request to the port in `stream_request`. `address` is the IP of that pod or node."""
         target = call.target
         request = call.request
         # `path_suffix` is the part of the path after "/proxy", which is requested from the pod or node.

@@ -69,7 +69,8 @@ def _remove_from_index(index: dict[_Tag, dict[T, None]], tag: _Tag, item: T) -> 
 class PodSelectorIndex:
     """The groups of all pods, and the selections of all controllers.
 
-    It stores one name for each pod, one entry for each label of a group, and one for each match.
+    Its memory use is one entry for each pod, one for each tag of a group, one for each selection, and two
+    for each pair of a group and a selection that matches it.
     """
 
     def __init__(self, pods: Informer[core.Pod]) -> None:
@@ -94,7 +95,7 @@ class PodSelectorIndex:
         return selection
 
     def _candidate_groups(self, tags: list[_Tag]) -> dict[_Group, None]:
-        """Returns the groups of the rarest tag. They include every group that has all the tags."""
+        """Returns the groups of the tag with the fewest groups. Any group with all the tags is among them."""
         return min((self._groups_by_tag.get(tag, {}) for tag in tags), key=len)
 
     def remove(self, selection: _Selection) -> None:

@@ -31,8 +31,9 @@ from orchestra.store.informer import Informer
 # namespace. This periodic check covers Events and the objects of aggregated servers, which are not watched
 # here.
 RECHECK_NS = 5_000_000_000
-# Multiplies the usual cooldown, the least time between two reconciles, which grows with the number of
-# objects. Each reconcile deletes all remaining objects again, which takes far longer than reading them.
+# The cooldown is the least time between two reconciles of a namespace. This multiplies the usual one, which
+# `cooldown_ns_for` computes from a number of objects, here those that a reconcile has deleted. Each reconcile
+# deletes all remaining objects again, which takes far longer than reading them.
 _COOLDOWN_FACTOR = 20
 
 
@@ -44,7 +45,8 @@ class NamespacesReconciler:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self._clock = context.clock
-        # The monotonic time at which each namespace was deleted, until the deletion of its content begins.
+        # The monotonic time at which each namespace got its deletionTimestamp. The entry is removed when the
+        # deletion of the namespace's content begins.
         self._deleted_at_ns: dict[str, int] = {}
         # The monotonic time of the last deletion of any object. It is updated only while `_deleted_at_ns` is
         # not empty.
@@ -53,8 +55,8 @@ class NamespacesReconciler:
         self._namespaces.subscribe(self._namespace_changed)
         # Events change often and never block a deletion, so they need no cache here.
         caches = context.informers.subscribe_all(lambda kind: kind is not EVENT, self._object_changed)
-        # The controller does not wait for the caches of custom kinds: one may be deleted before its cache
-        # syncs.
+        # The controller starts once the caches in `self.informers` are synced. Those of custom kinds are left
+        # out, because a CustomResourceDefinition may be deleted before the cache of its kind has synced.
         built_in = (cache for kind, cache in caches.items() if kind.is_built_in and kind.namespaced)
         self.informers: tuple[Informer, ...] = (self._namespaces, apis.api_services, *built_in)
         apis.api_services.subscribe(self._api_changed)
@@ -96,7 +98,8 @@ class NamespacesReconciler:
         """Takes the next step of the deletion. It lists from the store, since caches may miss new objects."""
         if key in self._deleted_at_ns:
             # `kubectl delete -f` deletes a manifest's namespace first, and reports an error for each later
-            # object that is already gone. So wait a few seconds at most for such deletions to end.
+            # object that is already gone. So wait until no object has been deleted for a second, but at most
+            # until 5 s after the namespace's deletion.
             begin_ns = namespaces.content_deletion_start_ns(self._deleted_at_ns[key], self._last_deletion_ns)
             if (wait_ns := begin_ns - self._clock.monotonic_ns()) > 0:
                 return ReconcileResult(requeue_after_ns=wait_ns)
@@ -107,6 +110,7 @@ class NamespacesReconciler:
         # Wait until this process knows all CustomResourceDefinitions, so that `kinds.stored`, the list of all
         # built-in and custom kinds, is complete.
         await self._objects.defined.catch_up()
+        # 1 for each kind of which the namespace has any object, and otherwise 0.
         counts = {}
         for kind in [kind for kind in self._objects.kinds.stored() if kind.namespaced]:
             page = await self._objects.list(kind, key, limit=1)

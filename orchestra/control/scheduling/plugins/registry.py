@@ -31,7 +31,7 @@ NODE_FILTERS: tuple[NodeFilter, ...] = (
     # Rejects a node whose container runtime lacks a feature that the pod's security context requires.
     NodeIsolation(),
     # Rejects a node that has no pod network, if the pod must not fall back to the host's network: it sets
-    # net.* sysctls, or its namespace enforces a Pod Security level.
+    # net.* sysctls, or its namespace enforces the Pod Security level baseline or restricted.
     NodePodNetwork(),
     # Rejects a node that cannot enforce NetworkPolicies, if one selects the pod.
     NodePolicies(),
@@ -41,8 +41,8 @@ CAPACITY_FILTERS: tuple[CapacityFilter, ...] = (NodePorts(), NodeResourcesFit())
 # These reject a node because of the pods in its topology domain.
 INTER_POD_FILTERS: tuple[InterPodFilter, ...] = (PodTopologySpread(), InterPodAffinity())
 
-# (plugin, weight). A plugin that kube-scheduler also has keeps its weight. The search for the best node is
-# quickest if the plugins are sorted by descending weight.
+# (plugin, weight). A plugin that kube-scheduler also has gets the same weight as there. The search for the
+# best node is quickest if the plugins are sorted by descending weight. A pod's "owner" is its controller.
 SCORES: tuple[tuple[ScorePlugin, int], ...] = (
     # Prefers nodes on which no pod of the same owner has failed lately. Its weight exceeds the sum of all
     # others, so a node with such a failure is the last resort.

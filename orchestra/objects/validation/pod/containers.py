@@ -4,10 +4,12 @@ The rules for commands, ports, mounts and resize policies are here, and the othe
 in Kubernetes, a container may have no image: it then runs a program from its node's file system.
 
 `FieldErrors` collects the errors, like Kubernetes' field.ErrorList. Its checks return whether the value is
-valid, and `one_of` also accepts "" unless `optional=False`. An error added through `errors.lenient` breaks a
-rule that Orchestra 0.4.0 did not enforce. It rejects only writes through Kubernetes' REST API. Writes through
-Orchestra's own gRPC API succeed with a warning, so that existing manifests keep working.
-`with_kubernetes_path(ours, theirs)` gives the path that Kubernetes reports for an error, where ours differs.
+valid, and `one_of` also accepts "" unless `optional=False`. `one_of_if_set` checks a field only if it is set.
+An error added through `errors.lenient` is about a rule that Orchestra 0.4.0 did not enforce. Such an error
+fails only writes through Kubernetes' REST API. Writes through Orchestra's own gRPC API succeed with a
+warning, so that existing manifests keep working.
+
+`errors.with_kubernetes_path(ours, theirs)` adds errors for which Kubernetes reports a different field path.
 Each function in `names` checks one syntax, and `errors.check` applies such a function to a value.
 """
 

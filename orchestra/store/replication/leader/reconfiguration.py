@@ -2,7 +2,8 @@
 
 `LeaderService` calls it for each such request. A "plan" is a function of `membership.py` that checks a change
 and computes the new configuration (set of members). The "core" is the Raft algorithm, and the "driver" is the
-loop that runs it. The core calls a member a `node`. `active` holds the ids of the healthy members.
+loop that runs it. The core calls a member a `node`. `active` holds the ids of the healthy members: the
+leader, and the followers that have responded recently and whose disks accept writes.
 
 Members are identified by integer ids. A `pb.Answer` is the leader's reply to a request, here with the
 resulting configuration. The core raises NotCaughtUp if the member that is to become a voter or the leader is
@@ -44,8 +45,8 @@ MembershipPlanner = Callable[[Configuration, frozenset[int]], MembershipChange]
 class Reconfiguration:
     """Makes one membership change at a time.
 
-    Every call raises NotLeader when this member does not lead, or loses its leadership before the change is
-    committed.
+    `add`, `remove`, `update` and `promote` raise NotLeader when this member does not lead, or loses its
+    leadership before the change is committed.
     """
 
     def __init__(self, driver: RaftDriver, settings: MemberSettings) -> None:
@@ -92,9 +93,9 @@ class Reconfiguration:
         )
 
     async def transfer_leadership(self, to: int) -> pb.Answer:
-        """Transfers the leadership to member `to`, or with 0 to the best available follower.
+        """Transfers the leadership to member `to`, or with 0 to a healthy voter that the core chooses.
 
-        Raises: CannotLead; StoreUnavailable on timeout.
+        Raises: NotLeader; CannotLead; StoreUnavailable on timeout.
         """
         tries = 1
         while to != self._core.node:

@@ -20,7 +20,7 @@ class Propose:
     to: int
     # Only the leader of this term accepts the commands, so that two leaders cannot both append one.
     term: int
-    # The sender will never resend a lower sequence number, so the leader can forget those.
+    # The sender will never resend a command with a lower number than this, so the leader can forget those.
     lowest_pending_sequence: int
     # One number for each command, by which the leader detects duplicates. A member never reuses a number,
     # not even after a restart.
@@ -35,8 +35,8 @@ class Propose:
 class ProposeRefused:
     """The leader has not appended these commands, and the sender should resend them shortly.
 
-    A member that does not lead the term of a Propose does not answer, because an earlier copy may have been
-    appended. The sender learns the outcome when it applies an entry of a later term.
+    A member that does not lead the term of a Propose does not answer, because the Propose may be a resend of
+    commands that were appended. The sender learns the outcome when it applies an entry of a later term.
     """
 
     frm: int
@@ -58,6 +58,7 @@ class LeaderRequest:
 
     frm: int
     to: int
+    # A protobuf message that says which of these is asked for, with the arguments.
     question: pb.Ask
 
 
@@ -78,7 +79,8 @@ class LatencyProbe:
     to: int
     # When it was sent, in microseconds of the sender's monotonic clock.
     sent_us: int
-    # The sender's quorum latency: its round-trip time to the nearest majority. It is 0 if unknown.
+    # The sender's quorum latency, or 0 if unknown: the round-trip time within which enough voters answer it
+    # to form a majority with it.
     latency_us: int
 
 

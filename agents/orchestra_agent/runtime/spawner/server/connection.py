@@ -1,8 +1,8 @@
 """The spawner's side of its Unix socket, on which the agent sends requests to run containers.
 
-The spawner is the parent process of the node's containers. It outlives the agent, which connects again after
-a restart. Each frame is a length of 4 bytes and a JSON object, and may carry file descriptors. `protocol`
-defines the messages, and `daemon` handles the requests.
+The spawner is the parent process of the node's containers. It outlives the agent (the node's daemon), which
+connects again after a restart. Each frame is a JSON object, preceded by its length as a big-endian integer of
+4 bytes, and may carry file descriptors. `protocol` defines the messages, and `daemon` handles the requests.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner import protocol
 
 _FRAME_MAX = 8 << 20
-# An agent that leaves more bytes unread is disconnected. The next agent asks for the state that it has
-# missed.
+# If more than this many bytes wait to be sent, the agent is disconnected. When an agent connects, it asks for
+# the state of all containers, so it needs none of the lost messages.
 _UNSENT_MAX = 16 << 20
 # The size of one read. For a larger buffer, malloc would map and unmap memory each time.
 _READ_BYTES = 1 << 16
@@ -140,7 +140,7 @@ class AgentLink:
         self._poller.watch(listener, lambda: self._accept(listening))
 
     def stop_accepting(self) -> None:
-        """Stops accepting. An agent that connects now waits until the spawner has exited."""
+        """Stops accepting, before the spawner exits. An agent that connects now gets no reply until then."""
         if self._listener is not None:
             self._poller.forget(self._listener.fileno())
 
@@ -163,7 +163,7 @@ class AgentLink:
         self._send({**reply, **header}, fds)
 
     def send_event(self, event: protocol.ExitEvent | protocol.CommandEvent) -> None:
-        """Reports the end of a container or of an interactive command, if an agent is connected."""
+        """Reports the end of a container or of an interactive exec command, if an agent is connected."""
         self._send(event, [])
 
     def _send(self, message: Mapping[str, object], fds: list[int]) -> None:

@@ -1,9 +1,9 @@
 """Keeps the listening sockets of NodePort Services open while the agent restarts.
 
-Where nftables rules cannot serve a node port, the agent accepts and forwards its connections itself. The
-spawner, the parent process of the node's containers, outlives the agent and holds these sockets. So clients
-that connect during a restart wait for the new agent instead of being refused. `sockets` is the spawner's
-table of file descriptors.
+Where nftables rules cannot serve a node port, the agent (the node's daemon) accepts and forwards its
+connections itself. The spawner, the parent process of the node's containers, outlives the agent and holds
+these sockets. So clients that connect during a restart wait for the new agent instead of being refused. The
+parameter `sockets` maps "HOST PORT" to the spawner's file descriptor of the socket that listens there.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 `gateways.py` calls `evaluate_listeners` when it plans a Gateway, that is, computes its status and what
 Orchestra's HTTP proxies on the nodes must serve for it. This module does no I/O: other objects are looked up
-through `PlanInputs`.
+through `PlanInputs`. A `ParsedResource` is an API object, here a Gateway, with its spec parsed from JSON.
 """
 
 from collections.abc import Sequence
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from orchestra.control.edge.tls_secrets import CheckedCertificate
 
 _PROTOCOLS: Final = ("HTTP", "HTTPS")
-# The limit of a namespace selector, which is evaluated again for each route.
+# The most characters in a namespace selector. It is limited because it is evaluated again for each route.
 _SELECTOR_LENGTH_MAX: Final = 16 * 1024
 _ACCEPTED: Final = ConditionValue(True, "Accepted", "The listener is valid")
 _NO_CONFLICT: Final = ConditionValue(False, "NoConflicts", "The listener is distinct from the others")
@@ -52,14 +52,14 @@ class Listener:
     kinds: tuple[str, ...] = ()
     # The namespaces whose routes may attach: "Same", "All", or a label selector. NOTHING matches none.
     namespaces: str | Selector = NOTHING
-    # The names of the fronts (the ports on which the proxies listen) that serve its routes.
+    # The names of the "fronts" that serve its routes. A front is a port on which the proxies listen.
     fronts: tuple[str, ...] = ()
     # Its conditions Accepted, Conflicted and ResolvedRefs. The defaults are those of a valid listener.
     accepted: ConditionValue = field(default=_ACCEPTED, compare=False)
     conflicted: ConditionValue = field(default=_NO_CONFLICT, compare=False)
     resolved: ConditionValue = field(default=RESOLVED, compare=False)
     certificates: Sequence["CheckedCertificate"] = field(default=(), compare=False)
-    # If an HTTPS listener lacks a usable certificate: its false condition Programmed.
+    # If an HTTPS listener lacks a usable certificate: its condition Programmed, with the status False.
     certificate_error: ConditionValue | None = field(default=None, compare=False)
 
     @property
@@ -170,7 +170,7 @@ def _validates_clients(spec: Json, listener: Json) -> bool:
 def _resolve_certificates(
     listener: Listener, gateway: ParsedResource, secrets: Sequence[ResourceRef], inputs: PlanInputs
 ) -> None:
-    """Sets a listener's certificates if all of them are usable, and otherwise its false conditions."""
+    """Sets a listener's `certificates` if all are usable, and else `resolved` and `certificate_error`."""
     certificates = []
     # The reason for the condition Programmed, if a certificate turns out to be unusable.
     reason = "Invalid"

@@ -2,12 +2,12 @@
 
 A "plan" is everything that is computed for one Gateway API object: how to serve it, and its status.
 `planner.py` calls `plan_route`, which does no I/O. A plan reads other objects through `PlanInputs`, which
-records each lookup as a "fact": a tuple that names an object, or a statement that another plan makes. The
-plan is computed again when one of these facts changes.
+records each lookup as a "fact": a tuple that names an object, or a statement that another plan makes, such as
+"this ReferenceGrant permits that reference". The plan is computed again when one of these facts changes.
 
-The route table is the control plane's collection of all routes, which it sends to the nodes' proxies. The
-compiled rules are entered into it for each pair of a host name and a "front" (a port on which the proxies
-listen) at which the route is served. GROUP is the API group of the Gateway API.
+The route table is the control plane's collection of all routing rules, which it sends to the nodes' proxies.
+A route's compiled rules are entered into it for each pair of a host name and a "front" (a port on which the
+proxies listen) at which the route is served. GROUP is the API group of the Gateway API.
 """
 
 from collections.abc import Mapping, Sequence
@@ -67,7 +67,8 @@ def plan_route(
     for parent in route.spec.get("parentRefs", ()):
         if (parent.get("group", GROUP), parent.get("kind", GATEWAY)) == (GROUP, GATEWAY):
             ref = ResourceRef(GATEWAY, parent.get("namespace") or route.ref.namespace, parent["name"])
-            # This ordered set has the facts on which the plan depends, even if the Gateway does not exist.
+            # `dependencies` is an ordered set of the plan's facts. The Gateway is added even if it does not
+            # exist, so that the route is planned again when it is created.
             inputs.dependencies[ref] = None
             if ref in gateways:
                 parents.append((parent, gateways[ref]))
@@ -108,6 +109,7 @@ def _attach(
             raise RouteTooLarge(f"It has more than {_PAIRS_MAX} pairs of a listener and a hostname")
         for listener, names in matching:
             plan.attachments.append(attachment_fact(gateway.resource.ref, listener.name))
+            # A listener that is not served, for example for lack of a certificate, has no fronts.
             if not listener.fronts:
                 continue
             for name in names:
