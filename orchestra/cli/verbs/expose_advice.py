@@ -67,8 +67,7 @@ def advice_lines(
     # `is_loopback` expects HOST:PORT, so a dummy port is added.
     is_local = is_loopback(host_port(outcome.addresses[0], 0))
     # If an annotation of the Ingress reports a problem with issuing the certificate, the route still works
-    # over plain HTTP, and so that URL is shown. `port_of` reads the port for HTTP or HTTPS from the Ingress's
-    # status.
+    # over plain HTTP, so that URL is shown. `port_of` reads the HTTP or HTTPS port from the Ingress's status.
     has_failed = outcome.why_not == NO_CERTIFICATE and failed_certificate(ingress, host) is not None
     url = route._replace(has_tls=not has_failed).url(port_of(ingress, has_tls=not has_failed))
     yield f"{metadata.name} {'will answer' if outcome.why_not and not has_failed else 'answers'} at  {url}"
@@ -135,8 +134,7 @@ async def wait_and_advise(
     outcomes = await asyncio.gather(*map(probe, routes))
     if unserved_reason := next((each.why_not for each in outcomes if not each.addresses), ""):
         # The reason is the text of the Ingress's Warning Events, or NO_CONTROLLER if it has none. The latter
-        # is no error: a third-party controller may need longer, or may never write an address into the
-        # status.
+        # is no error: a third-party controller may need longer, or may never publish an address.
         if unserved_reason != NO_CONTROLLER:
             session.warn(
                 f"error: the ingress {metadata.name} is stored, but is not served: {unserved_reason}"

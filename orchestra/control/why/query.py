@@ -34,8 +34,7 @@ class SchedulingResult:
     # The pod or workload in question.
     asked: ApiObject
     answer: SchedulingExplanation
-    # The plural names of the kinds that the user may not list. If there are any, the simulation is
-    # incomplete.
+    # The plural names of the kinds that the user may not list. Each makes the simulation incomplete.
     hidden: Sequence[str]
     # The message of the real scheduler's Event about the node that comes closest to fitting. The CLI sets it
     # if `hidden` is not empty and `fits` is False.
@@ -112,8 +111,7 @@ async def explain_scheduling(
                 usages = await reader.usages(obj.metadata.namespace, _selector(subject), full_nodes)
             await compute(partial(advise, model, answer, usages))
         if subject.file:
-            # The object comes from a manifest. Leave its pods in the model, for later objects to compete
-            # with.
+            # The object comes from a manifest. Its pods stay in the model, and compete with later objects.
             simulate(model, subject)
         results.append(SchedulingResult(obj, answer, model.snapshot.hidden))
     return results

@@ -25,8 +25,7 @@ _PREFERRED_GROWTH_ADDRESSES = 1 << 21
 def _candidates(flag: str, version: int) -> Iterator[Network]:
     """Yields the ranges to try for a flag, the default first.
 
-    Pod ranges stay out of 10.96.0.0/12, kubeadm's Service range, because manifests hard-code cluster IPs
-    there.
+    Pod ranges avoid 10.96.0.0/12, kubeadm's Service range, since manifests hard-code cluster IPs there.
     """
     if flag == _PODS:
         second_octets = [*range(244, 255), *range(192, 244)]
