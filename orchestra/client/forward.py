@@ -28,7 +28,7 @@ class PortForward:
         self._connection_slots = asyncio.Semaphore(CONNECTIONS_MAX)
         # The local port. If it is 0, entering the context sets it to the port that the kernel has chosen.
         self.port = port
-        # Callbacks that the user may replace.
+        # Callbacks that the user may replace. `on_connection` runs when a connection begins to be forwarded.
         self.on_connection: Callable[[], None] = lambda: None
         self.on_error: Callable[[ApiError], None] = lambda error: None
 
@@ -68,7 +68,7 @@ class PortForward:
 async def pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, remote: Exchange) -> None:
     """Copies data in both directions between a local connection and a pod's port, until `remote` ends.
 
-    A "piece" is the data of one message of the stream, and PIECE_BYTES is the most that is sent in one.
+    A "piece" is one message of the stream. Each one that is sent has at most PIECE_BYTES of data.
     """
 
     async def send() -> None:

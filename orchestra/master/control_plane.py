@@ -111,8 +111,8 @@ class ControlPlane:
             # Returns why given pods would not fit on a given node.
             self.scheduler.why_unplaced,
         )
-        # A workload that scales to zero gets new pods each time that it starts. They share one rate limit for
-        # Events, so that their Events do not pile up.
+        # A workload that scales to zero gets new pods each time that it starts. This makes all its pods share
+        # one rate limit for Events, so that their Events do not pile up.
         self.recorder.rate_limit_group = self.controllers.scale_to_zero_index.event_rate_limit_group
         self.hub: AgentHub = AgentHub(
             self.objects,
@@ -128,13 +128,13 @@ class ControlPlane:
             space=self.scheduler.space,  # The nodes' disk space for new volumes.
             large_nodes=settings.large_nodes,
         )
-        # `rounds` sends the updates that go to all agents in batches. It is told whether there is a burst, in
+        # `rounds` sends, in batches, the updates that go to all agents. It slows down during a "burst", in
         # which controllers create many pods at once.
         self.hub.rounds.is_burst = self.controllers.context.bursts.is_active
         # It loads and starts the controllers for Ingresses and Gateways ("the edge") when they are first
         # needed. `hub.routes` delivers their HTTP routing rules to the agents.
         self.edge_loader = EdgeLoader(self.controllers.context, self.hub.routes)
-        # Set when the queues hold so many keys of deleted objects that a new control plane is cheaper.
+        # Set when the queues hold too many keys of deleted objects. A new control plane starts without them.
         self.needs_replacement = asyncio.Event()
         self._deletions = 0
 
@@ -145,12 +145,12 @@ class ControlPlane:
         # The hub subscribes to the informers, but accepts no sessions yet.
         self.hub.follow()
         self.informers.of(POD).before_list = self._prepare_for_pods
-        # On standby, bursts of changes to pods are merged to save CPU.
+        # On standby, changes of a pod in quick succession are merged into one, to save CPU.
         self.informers.of(POD).set_coalescing(is_on=True)
-        # The last argument says which parts of an object the handler cares about. With NO_PART, the informers
-        # may skip it for updates.
+        # The last argument says for which changed parts of an object the handler wants updates. NO_PART means
+        # none, because it only counts deletions.
         self.informers.subscribe_all(lambda kind: kind is not EVENT, self._count_deletion, NO_PART)
-        # Watches the tags of the built-in image registry, whose digests all agents get.
+        # Watches the built-in image registry, and tells all agents the digest that each tag points to.
         supervisor.start("image-tags", self.hub.tags.run)
         supervisor.start("informers", self.informers.run)
         # Keeps the scheduler's model of the cluster current while another master leads.
@@ -159,9 +159,9 @@ class ControlPlane:
         supervisor.forget("scheduler-view")
 
     async def _prepare_for_pods(self) -> None:
-        """Fills all other caches before pods are listed.
+        """Waits until the caches of all other built-in kinds are full. The pod informer lists only then.
 
-        The event handlers have no work to do for a pod whose node and owner are already cached.
+        So the event handlers find each pod's node and owner already cached, which saves them work.
         """
         for informer in self.informers:
             if informer.kind.is_built_in and informer.kind is not POD:
@@ -186,7 +186,8 @@ class ControlPlane:
         await self.informers.of(POD).catch_up(self.objects.store.revision)
         self.objects.guarded_store.guards = tuple(term.guards)
         revision = await self._retry(self.objects.newest_revision, "the newest revision")
-        # Reads by how much earlier leaders may have lengthened the leases of a large cluster's nodes.
+        # In a large cluster, an earlier leader may have granted the nodes longer leases. This reads by how
+        # much, because a lost node's pods may be replaced only after its lease has expired.
         await self._retry(self.hub.lease_extension.load, "the duration of node leases")
         for informer in self.informers:
             if informer.kind.is_built_in:
@@ -208,8 +209,8 @@ class ControlPlane:
         self.scheduler.start(supervisor)
         supervisor.start("edge", self.edge_loader.run)
         await self._wait_for_ranges()
-        # `table` has the objects that all agents get. It needs the id because the store's revisions can be
-        # compared only within one cluster.
+        # `table` has the objects that all agents get. It resumes a reconnecting agent from the revision that
+        # the agent has, and needs the id because revisions can be compared only within one cluster.
         self.hub.rounds.table.cluster = cluster
         if cluster:
             guards = self.objects.guarded_store.guards
@@ -254,7 +255,8 @@ class ControlPlane:
                 await asyncio.sleep(backoff.next_ms() / 1000)
 
     async def _ensure_namespaces(self) -> None:
-        # With the address ranges in place, a new cluster's first Service gets its address when it is created.
+        # No Service can be created before its namespace. So waiting for the ServiceCIDR first ensures that a
+        # new cluster's first Service can be given a cluster IP.
         await self._wait_for_ranges()
         await self.objects.ensure_namespaces()
 
@@ -335,7 +337,7 @@ class LeaderRunner:
         return self._supervisor.status() if self._supervisor is not None else ()
 
     async def run(self) -> None:
-        """Runs one control plane after another, until the store closes. The store's owner reports why."""
+        """Runs one control plane after another, and returns when the store closes or fails."""
         next_term: asyncio.Future[LeaderTerm] | None = None
         self._set_cold(True)
         try:

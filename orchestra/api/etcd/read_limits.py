@@ -40,7 +40,8 @@ def check_reads(txn: Txn, machine: KvStateMachine) -> None:
     keys = 0
     most_keys = 0
     for read in reads:
-        # A read at an old revision also visits each key that has been created since.
+        # A read at an old revision also visits each key that has been created since. So take the larger of
+        # the counts at that revision and at revision 0, which means now.
         count = max(
             machine.range(Range(read.key, read.range_end, revision=revision, count_only=True)).count
             for revision in {0, read.revision}

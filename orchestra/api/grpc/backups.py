@@ -38,8 +38,8 @@ if TYPE_CHECKING:
     from orchestra.control.agents.hub import AgentHub
 
 BACKUPS: Final = pb.DESCRIPTOR.services_by_name["Backups"]
-# An export is retried, because a volume is busy while it is copied, and an agent is briefly disconnected
-# after a change of leader.
+# An export is retried, because another command may be copying the same volume, and because an agent is
+# briefly disconnected after a change of leader.
 _EXPORT_ATTEMPTS: Final = 5
 _RETRY_SECONDS: Final = 2.0
 
@@ -86,6 +86,7 @@ class BackupsService:
         image_items = await self._image_items() if images else []
         volume_items = await self._volume_items() if volumes else []
         for item, chunks in image_items + volume_items:
+            # The first part has no data. It announces the item, which may be empty.
             yield pb.ItemPart(item=item)
             try:
                 async with aclosing(chunks):
@@ -109,7 +110,8 @@ class BackupsService:
 
     async def _volume_items(self) -> list[tuple[str, AsyncGenerator[bytes, None]]]:
         """Returns the item name and the chunks of each volume that belongs in a backup."""
-        # A volume has no entry if Orchestra does not store its data. `entry.volume` is the volume's name.
+        # `backup_entry_for` returns None if Orchestra does not store the volume's data, or is about to erase
+        # it. Otherwise `entry.item` is the item's name, and `entry.volume` the PersistentVolume's.
         return [
             (entry.item, self._export(entry.volume))
             for volume in (await self._objects.list(PERSISTENT_VOLUME, "")).items
@@ -124,8 +126,8 @@ class BackupsService:
             hub = self._require_hub()
             node = volumes.node_of(volume)
             try:
-                # DATA_FOLDER has the volume's live data. An export writes nothing to its `target`, but naming
-                # one makes the agent pause the volume's pods briefly, so that the copy is consistent.
+                # DATA_FOLDER has the volume's live data. With any `target`, the agent pauses the volume's
+                # pods briefly, so that the exported data is consistent. Nothing is written to COPY_FOLDER.
                 command = _copy_command(
                     volume, CopyCommand.EXPORT, source=volumes.DATA_FOLDER, target=COPY_FOLDER
                 )
@@ -171,7 +173,8 @@ class BackupsService:
     ) -> AsyncGenerator[pb.PutVolumeResponse | bytes, None]:
         """Fills an empty snapshot of a volume from a backup, so that the volume can be restored from it.
 
-        The first message names the snapshot. The call answers once, at the end, with an empty message.
+        A snapshot is a folder on a node that holds the volume's data of one moment. The first message names
+        the volume and the snapshot. The call answers once, at the end, with an empty message.
         """
         if self._agents.hub is None:
             answers = self._forwarding.bidirectional(f"/{BACKUPS.full_name}/PutVolume", requests, context)
@@ -213,6 +216,6 @@ def _copy_command(
     volume: storage.PersistentVolume, verb: CopyCommand.Verb.ValueType, **fields: Any
 ) -> CopyCommand:
     metadata = volume.metadata
-    # The agent waits until it knows this version of the volume.
+    # Before it runs the command, the agent waits until it has received this version of the PersistentVolume.
     revision = int(metadata.resourceVersion)
     return CopyCommand(verb=verb, volume=metadata.name, uid=metadata.uid, revision=revision, **fields)

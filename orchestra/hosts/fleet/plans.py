@@ -38,8 +38,8 @@ class Installation:
 
     # The current release, or "" if there is none.
     release: str = ""
-    # The release to roll back to. It is set only while a change has not yet passed its health check, so a
-    # later command that finds it set knows that the change was interrupted.
+    # The release to roll back to. It is set before a restart with a new release or new settings, and cleared
+    # after the health check or the rollback. A later command that finds it set knows of an interruption.
     fallback: str = ""
     # The content of each installed role's configuration file, by role.
     settings: Mapping[str, Settings] = field(default_factory=dict)
@@ -82,7 +82,10 @@ class ListedMaster(NamedTuple):
 
 
 def target_and_port(host: InventoryHost) -> tuple[str, int]:
-    """Returns the host name and port for SSH. Only hosts behind different jump hosts can share them."""
+    """Returns the host name and port for SSH.
+
+    Two different machines can have the same pair, but only if they are behind different jump hosts.
+    """
     return host.target, host.port
 
 
@@ -193,7 +196,10 @@ def is_older(release: str, than: str) -> bool:
 
 
 def restart_rank(name: str, members: Mapping[str, ListedMaster]) -> int:
-    """Returns a sort key that puts agents first and the leader last, so that leadership moves only once."""
+    """Returns a sort key that puts agents first and the leader last, so that leadership moves only once.
+
+    `name` is a host's name in the cluster, and `members` has the masters by that name.
+    """
     if name not in members:
         return 0
     return 2 if members[name].role == "leader" else 1

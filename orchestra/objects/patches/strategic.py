@@ -1,8 +1,9 @@
 """Strategic merge patch, which merges lists item by item where a field has a merge key.
 
 It serves PATCH requests and `orchestra apply`. The results are the same as kube-apiserver's, including the
-order of list items. That also holds for a directive under a field that the target lacks: an object with a
-`$patch` is then discarded as a whole, and other directives stay in the result, as unknown fields.
+order of list items. As there, directives are not carried out inside the value of a field that the target
+lacks: an object with a `$patch` is discarded whole, and other directives stay in the result as unknown
+fields.
 
 A `Schema` describes a message type, and has a `Field` for each of its fields. A field's merge rules are
 `merge_key` (the key that identifies the items of a list), `merge_set` (a list of scalars is merged as a set)
@@ -29,7 +30,8 @@ PATCH: Final = "$patch"
 RETAIN_KEYS: Final = "$retainKeys"
 SET_ORDER: Final = "$setElementOrder/"
 DELETE_FROM: Final = "$deleteFromPrimitiveList/"
-# How many items of one list in a patch may have both the same merge key and nested values.
+# How often one list in a patch may repeat an item with the same value of the merge key. Only items that
+# contain an object or a list count.
 REPEATS_MAX: Final = 10
 
 # Returns what identifies an item of a list.
@@ -90,7 +92,7 @@ def _merge_field(field: Field | None, target: dict[str, Any], key: str, value: A
     current = target.get(key)
     if current is None and field is not None and field.schema and field.plain and field.always_written:
         # The field is a struct in Go and not a pointer (`plain`), and Kubernetes' JSON has it even when it
-        # is empty (`always_written`).
+        # is empty (`always_written`). So kube-apiserver would merge into an empty object here.
         current = {}
     if isinstance(value, dict) and isinstance(current, dict):
         if field is not None and field.replace:
@@ -109,7 +111,10 @@ def _merge_field(field: Field | None, target: dict[str, Any], key: str, value: A
 def _merge_list(
     field: Field | None, current: list[Any], patch: list[Any], path: str
 ) -> tuple[list[Any], list[Any]]:
-    """Returns the merged list in its final order, and the original list as `$setElementOrder` sees it."""
+    """Returns the merged list in its final order, and the list to pass to `_in_order` as `original`.
+
+    The second result matters only if the patch has a `$setElementOrder` for this list.
+    """
     if field is None or not (field.merge_key or field.merge_set):
         return patch, current
     if field.merge_key:
@@ -178,7 +183,7 @@ def _split_items(key: str, patch: list[Any], path: str) -> tuple[bool, set[Hasha
 def _merge_ordered(
     field: Field | None, target: dict[str, Any], patch: dict[str, Any], name: str, path: str
 ) -> None:
-    """Merges one list, and sorts its items by its $setElementOrder. Takes both out of the patch."""
+    """Merges the list `name`, and sorts it by its $setElementOrder. Removes both keys from the patch."""
     order_path = _join_path(path, SET_ORDER + name)
     order = patch.pop(SET_ORDER + name)
     if not isinstance(order, list):

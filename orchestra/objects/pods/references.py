@@ -27,7 +27,7 @@ def config_references(pod: core.Pod) -> frozenset[Reference]:
     get any Secret by naming it.
     """
     references = volume_and_env_references(pod)
-    # A mirror pod is recognized by its annotation with the hash of its static pod. Other pods give "".
+    # `mirrored_hash` is empty unless the pod is a mirror pod.
     if not pod.spec.imagePullSecrets or mirrored_hash(pod):
         return references
     return references | {(SECRET, each.name) for each in pod.spec.imagePullSecrets if each.name}
@@ -62,8 +62,8 @@ def volume_references(source: core.VolumeSource) -> Iterator[Reference]:
 
 
 def _references_in_volumes(spec: core.PodSpec) -> Iterator[Reference]:
-    # Skip the ServiceAccount token volume if it is exactly as admission has added it. The agent provides the
-    # files of that volume without reading its ConfigMap. The name is "" if the pod has no such volume.
+    # Skip the ServiceAccount token volume if it is exactly as admission has added it. The agent provides its
+    # files without reading the ConfigMap kube-root-ca.crt. The name is "" if the pod has no such volume.
     token_volume_name = removable_volume_name(spec)
     for volume in spec.volumes[:]:
         if volume.name != token_volume_name:

@@ -84,7 +84,7 @@ def tick_election(state: RaftState) -> None:
         campaign(state, pre=state.settings.pre_vote)
     else:
         state.leader = NO_NODE
-        # Reads that wait for the lost leader are answered with a failure, so that they are retried.
+        # Linearizable reads that wait for the lost leader get a failure, so that they are retried.
         abandon_reads(state)
         restart_election_timer(state)
 
@@ -93,8 +93,9 @@ def announce_term(state: RaftState) -> None:
     """Sends a candidate's new term to the other voters while its own vote is still being written.
 
     The vote requests have to wait for that write. Without the announcement, the other voters would time out
-    and become candidates in the same term. The message is a rejected pre-vote, because that promises nothing
-    and every version of Orchestra understands it.
+    and become candidates in the same term. A voter that sees the higher term becomes a follower in it, and
+    restarts its election timer. The message is a rejected pre-vote, because that promises nothing and every
+    version of Orchestra understands it.
     """
     # The election timer is negative only if the write has lasted for a tick or more; see `tick_election`.
     if (
@@ -112,9 +113,10 @@ def schedule_early_election(state: RaftState, node: int) -> None:
     """Schedules an early election after the connection from `node` broke.
 
     It does so if `node` is the leader or, without a leader, the candidate that this member voted for.
-    Members start in the order of their ids, with cold members last, so that votes are rarely split. It does
-    nothing with lease reads, where a member must not vote before the leader's lease has ended (thesis
-    §6.4.1).
+    Members start in the order of their ids, with cold members last, so that votes are rarely split.
+
+    It does nothing with the setting `lease_reads`. The leader then answers reads without asking a majority
+    for a limited time, its "lease", and a member must not vote before that has ended (thesis §6.4.1).
     """
     expected_leader = state.leader or state.vote
     if (
@@ -163,6 +165,7 @@ def campaign(state: RaftState, *, pre: bool, transfer: bool = False) -> None:
     else:
         become_candidate(state)
         term = state.term
+    # The member's own vote is already counted, and wins at once if it is the only voter.
     if _tally_votes(state):
         return
     log = state.log
@@ -249,7 +252,8 @@ def handle_vote_response(state: RaftState, message: VoteResponse) -> None:
     """Counts a vote of the current election."""
     expected_role = RaftRole.PRE_CANDIDATE if message.pre else RaftRole.CANDIDATE
     if state.role is not expected_role:
-        # `candidacy_votes` has the real votes of this term. Unlike `votes`, a new pre-vote does not clear it.
+        # A candidate's `votes` and `candidacy_votes` are the same dictionary. If it times out and begins
+        # another pre-vote, it gets a new `votes`, while `candidacy_votes` keeps the real votes of this term.
         if state.candidacy_votes and not message.pre:
             _count_late_vote(state, message)
         return

@@ -1,7 +1,8 @@
 """Raft's leadership transfer, on the leader's side (Ongaro's thesis, §3.10). `RaftCore` calls it.
 
-The leader stops accepting proposals, waits until the chosen successor (the "transferee") has the whole log,
-and then sends it TimeoutNow, which makes it start an election at once.
+The leader waits until the chosen successor (the "transferee") has the whole log, and then sends it
+TimeoutNow, which makes it start an election at once. While `state.transferee` is set, `RaftCore` refuses new
+proposals. Messages are sent by appending them to `state.outbox`.
 
 A "node" is the id of a Raft member: `state.node` is this member's, and NO_NODE (0) stands for none. Each
 member runs inside a master, a control-plane server.
@@ -55,7 +56,7 @@ def send_timeout_now(state: RaftState) -> None:
 def tick_transfer(state: RaftState) -> None:
     """Counts one tick of Raft's clock, and aborts a transfer that cannot succeed.
 
-    That is a transfer that has taken an election timeout, or whose transferee was removed.
+    That is a transfer that has taken an election timeout, or whose transferee was removed from the group.
     """
     if state.transferee == NO_NODE:
         return

@@ -7,14 +7,16 @@ majority has stored it and this member has applied it. This module assembles the
   of the last entry on disk. On the leader, `progress()` has each follower's id (`node`) and match index.
 - The "driver" is the loop that does the core's I/O. It also advances the core's clock in "ticks".
 - The "machine" is the key-value state machine to which committed entries are applied.
-- `ReplicatedLog` holds the requests that wait: writes (`proposals`), `reads`, and calls to the `leader`.
+- `ReplicatedLog` holds the requests that wait: writes (`proposals`), `reads`, and requests that only the
+  leader can answer (`leader`). Its `read_barrier` waits until all writes answered so far are applied here.
 - `MemberLinks` keeps the transport connected to all members.
-- `MemberTasks` starts or watches the background tasks, and reports the first failure of any of them.
-- `MemberElection` makes the Raft leader's master the one that runs the scheduler and the controllers.
+- `MemberTasks` runs the background tasks, or watches those started elsewhere, and reports the first failure.
+- `MemberElection` (`self.election`) is not Raft's election. It makes the Raft leader's master the one that
+  runs the scheduler and the controllers, by writing that master's name and address to a key of the store.
 
 A "mark" names the last log entry that a snapshot includes. A "working leader" is a leader that has applied an
 entry of its own term, and so all earlier ones. "Housekeeping" is the work that only a working leader does:
-its "lessor" expires leases, and it compacts the history. `RoleTracker` starts and stops that work.
+its "lessor" expires etcd leases, and it compacts the history. `RoleTracker` starts and stops that work.
 """
 
 import asyncio
@@ -103,17 +105,18 @@ class Member:
         self._transport = transport
         self._rng = rng
         self._id = own_id = int(directory.identity.member_id, 16)
-        # The address of this master's API, which the election stores when this member leads.
+        # The address of this master's API. `MemberElection` writes it to the store when this member leads.
         self.api_address = ""
         # Set once this member has become a working leader, or its disk is full so that it can only read.
         self._serving = asyncio.Event()
         self._closed = False
         self._time = asyncio.get_running_loop().time
-        # Tracks whether this member can serve requests, or is cut off from its leader or far behind it.
+        # Tracks whether this member can serve requests. `contact.problem` is "" while it can, and otherwise
+        # says that it is cut off from its leader or far behind it.
         self.contact = GroupContact()
         # The master sets this to `GrpcTransport.report_on_time`. It is called with the term and the leader's
         # id at each heartbeat interval, to show that the event loop is not lagging, and with zeros at a stop.
-        # If a call is late, other threads tell the peers that this member is busy rather than dead.
+        # If a call is late, the transport's threads tell the peers that this member is busy rather than dead.
         self.report_on_time: Callable[[int, int], None] = lambda term, leader: None
         self._heartbeat_ticks = settings.heartbeat_ticks
         self._tick_count = 0
@@ -420,7 +423,8 @@ class Member:
                 name=self.name,
                 api_address=api_address,
                 etcd_address=etcd_address,
-                # This records that the member has run, so that it never starts again with an empty disk.
+                # This records that the member has run and so may have voted. From then on, its master refuses
+                # to rejoin with an empty data directory, in which those votes would be missing.
                 started=True,
             )
             if stored == wanted:
@@ -470,7 +474,7 @@ class Member:
         self.snapshots.schedule_if_due(self.machine.applied_index)
 
     def on_log_persisted(self) -> None:
-        """Reacts when more of the log may be durable."""
+        """Tells the SnapshotTaker that more entries of the Raft log may be on disk."""
         self.snapshots.on_log_persisted()
 
     def on_tick(self) -> None:
@@ -482,6 +486,7 @@ class Member:
 
     def _update_contact(self) -> None:
         has_leader = bool(self.core.leader) and self._applier.applied_term == self.core.term
+        # `behind_since` is the time since which linearizable reads have been held up, or None.
         self.contact.update(
             self._time(), has_leader=has_leader, behind_since=self._requests.reads.behind_since
         )

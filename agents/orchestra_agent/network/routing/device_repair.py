@@ -3,11 +3,13 @@
 `node_routes.py` calls `repair` after each change of the machine's network. Only what is wrong is written,
 because each write causes a netlink notification, and so another call. All functions block, and raise OSError.
 
-The `NetworkLayout` has the node's own IP `address`, the `names` of its devices, and its pod CIDR for each IP
-family. The gateway device has the node's own addresses in its pod CIDRs: for each family the pods' gateway,
-and the `proxy_address` from which the node's HTTP proxy for Ingresses connects to pods. The tunnel device is
-the VXLAN device. Each pod has a veth pair, whose name and addresses follow from its pod number: the offset of
-the pod's address in the node's CIDR. `mac_of` derives a device's MAC address from its IP address.
+The `NetworkLayout` has the node's own IP `address`, the `names` of its devices, and in `families` its pod
+CIDR (`node_cidr`) for each IP family. The gateway device is a bridge without ports that holds the node's own
+addresses in those CIDRs: the pods' `gateway`, and the `proxy_address` from which the node's HTTP proxy for
+Ingresses connects to pods. The tunnel device is the VXLAN device.
+
+A pod's device is the host end of its veth pair. Its name and the pod's addresses follow from the pod number:
+the offset of the pod's address in the node's CIDR. `mac_of` derives a MAC address from an IP address.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -88,6 +90,7 @@ def _damaged_pod_links(
             (ip, link.ifindex) in routes and Neighbour(link.ifindex, ip, pod_mac) in snapshot.neighbours
             for ip in (family.node_cidr[number] for family in layout.families)
         )
+        # The host ends of all pods have the same MAC, which is derived from the first family's gateway.
         if not (is_routed and link.is_up and link.mac == mac_of(primary.gateway)):
             yield link, number
 

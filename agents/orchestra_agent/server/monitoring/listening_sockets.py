@@ -1,7 +1,7 @@
-"""Lists the TCP sockets on which pods listen, so that the leading master can diagnose a wrong targetPort.
+"""Lists the TCP sockets on which pods listen, so that the control plane can diagnose a wrong targetPort.
 
-`metering.py` imports this module when a master's `Measure` request first asks for sockets. Source:
-sock_diag(7).
+The control plane asks the node's agent for them with the RPC `Measure`, which otherwise reports resource
+usage. `metering.py` serves that RPC, and imports this module at the first such request. Source: sock_diag(7).
 """
 
 import asyncio
@@ -27,7 +27,7 @@ SOCKETS_MAX: Final = 1000
 _BY_FAMILY: Final = 20
 _STATE_LISTEN: Final = 10
 _ATTRIBUTE_V6_ONLY: Final = 11
-# The parts of struct inet_diag_msg.
+# The size of struct inet_diag_msg, and the positions of a socket's local port and address in it.
 _MESSAGE_BYTES: Final = 72
 _PORT: Final = slice(4, 6)
 _IPV4_ADDRESS: Final = slice(8, 12)
@@ -43,6 +43,7 @@ async def sockets_of(pods: PodRegistry, uids: Iterable[str]) -> list[wire.PodSoc
         if (worker := pods.get(uid)) is None:
             continue
         try:
+            # The netlink socket was created in the pod's network namespace, so it lists the sockets there.
             with await worker.network.call_in_namespace(lambda: Netlink(SOCK_DIAG)) as diagnostics:
                 found = list(islice(listening(diagnostics), SOCKETS_MAX + 1))
         except (RuntimeFailure, OSError) as error:
@@ -76,6 +77,7 @@ def listening(diagnostics: Netlink) -> Iterator[tuple[str, int]]:
                 continue
             address = IPv6Address(body[_IPV6_ADDRESS])
             yield str(address.ipv4_mapped or address), port
+            # Netlink attributes follow the struct. This one is a byte, which is 0 if IPv4 is accepted too.
             if address.is_unspecified and not any(
                 decode_attributes(body, _MESSAGE_BYTES).get(_ATTRIBUTE_V6_ONLY, b"")
             ):

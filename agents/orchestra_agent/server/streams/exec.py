@@ -64,7 +64,7 @@ def running_container_name(worker: "PodWorker", container: str) -> str:
     state = worker.state.container(container)
     if state is None or not state.is_running:
         raise OrchestraError(f'container "{container}" of pod {worker.title} is not running')
-    # `run` numbers the container's starts.
+    # `state.run` tells the container's restarts apart: each start has its own number, and so its own name.
     return worker.runner.name(container, state.run)
 
 
@@ -75,7 +75,8 @@ def _adapt_kubectl_cp(command: list[str]) -> list[str]:
     not map that uid, tar, as the container's root, would fail to restore their owner. The option -o tells tar
     not to restore owners.
     """
-    # The namespace maps the ids from 0 up to, but not including, `count`. `user` is the agent's uid outside.
+    # The agent's user namespace maps the ids from 0 up to, but not including, `count`. `user` is the agent's
+    # uid on the host, which is 0 only if it runs as the real root.
     user = user_ids.host_uid()
     if user and user >= user_ids.agent_namespace.count and command[:3] == ["tar", "-xmf", "-"]:
         return ["tar", "-o", *command[1:]]
@@ -98,7 +99,8 @@ async def run_command(call: StreamCall, request: streams.StreamRequest, worker: 
     outputs = files if options.tty else files[-2:]
     ended = False
     try:
-        # `call` is the client's gRPC stream. Each keyword of `send` is a field of the message to the client.
+        # `call` is a gRPC stream to the API server, which relays it to and from the client. Each keyword of
+        # `send` is a field of the message to the client.
         await call.send(opened=True)
         # `receive` starts a task that passes each message from the client to this function.
         call.receive(Stdin(files[0] if options.stdin or options.tty else None, tty=options.tty).write)
@@ -118,4 +120,5 @@ async def run_command(call: StreamCall, request: streams.StreamRequest, worker: 
         # If the client has left early, send the command SIGHUP, unless the request says to leave it running.
         if not ended and not options.outlasts_call:
             with contextlib.suppress(RuntimeFailure):
+                # `command.name` is the runtime's identifier for this running command.
                 await runtime.hang_up(command.name)

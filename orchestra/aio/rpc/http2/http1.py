@@ -32,8 +32,11 @@ log = get_logger("rpc")
 _IDLE_SECONDS: Final = 120
 # The request line may be long, because its query can hold the command of `kubectl exec`, or a label selector.
 _LINE_BYTES_MAX: Final = 256 << 10
+# The longest header field.
 _FIELD_BYTES_MAX: Final = 32 << 10
+# The size of a read from a connection that has switched to another protocol.
 _CHUNK_BYTES: Final = 1 << 18
+# How long closing a WebSocket waits for the client's Close frame.
 _CLOSE_SECONDS: Final = 2.0
 _MESSAGE_BYTES_MAX: Final = 4 << 20
 # Kubernetes' limit for a WebSocket message. Its Python client sends a whole file as one message.
@@ -123,13 +126,15 @@ class _Request(HttpRequest):
         super().__init__(inner.method, target, headers, self._connection.origin)
         self._expects_continue = self.header("expect").lower() == "100-continue"
         self._response: web.StreamResponse | None = None
+        # The task that runs the handler. A stopping server waits briefly for it after calling `fail`.
         self.task: asyncio.Task[None] | None = asyncio.current_task()
 
     def finished(self) -> web.StreamResponse:
         """Returns the response object that aiohttp needs after a handler has streamed its response."""
         if self._connection.switched is not None and self._inner.transport is not None:
             self._inner.transport.close()
-        # Without a response object, the connection is closing, so aiohttp will not send this placeholder.
+        # `_response` is None after `switch`, or an `abort` before the response began. Either way the
+        # connection is closing, so aiohttp will not send this placeholder.
         return web.Response(status=500) if self._response is None else self._response
 
     def fail(self, code: Code, details: str) -> None:
@@ -164,6 +169,7 @@ class _Request(HttpRequest):
         try:
             async with asyncio.timeout(seconds):
                 if self._response is None:
+                    # After `switch`, the bytes go to the connection without HTTP's framing.
                     self._transport().write(data)
                     await self._inner.writer.drain()
                 elif data and self.method != "HEAD":
@@ -177,8 +183,8 @@ class _Request(HttpRequest):
             self._inner.transport.abort()
 
     async def websocket(self, protocol: str = "", *, is_bulk: bool = False) -> WebSocket:
-        # A bulk socket may carry whole files. It allows larger messages, and gives a slow client minutes
-        # (LINGER_SECONDS) to read the rest before it is closed.
+        # A bulk socket may carry whole files. It allows larger messages, leaves the client's Close frame
+        # unanswered until `close`, and then gives a slow client minutes (LINGER_SECONDS) to read the rest.
         socket = web.WebSocketResponse(
             protocols=[protocol] if protocol else [],
             compress=False,
@@ -239,7 +245,10 @@ class _WebSocket:
 
 
 def _headers(headers: Headers) -> CIMultiDict[str]:
-    """Converts headers for aiohttp. Names are spelled like `Content-Type`, which scripts search for."""
+    """Converts headers for aiohttp, and capitalizes their names, as in `Content-Type`.
+
+    Users' scripts may search a response for that spelling.
+    """
     return CIMultiDict(
         (name.title(), value.translate(_CONTROL_CHARACTERS_TO_SPACES)) for name, value in headers
     )

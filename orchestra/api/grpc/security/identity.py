@@ -87,7 +87,7 @@ class IdentityService:
             node = None
             with contextlib.suppress(NotFound):
                 node = await self._objects.get(NODE, "", request.name)
-            # This stores the key as the node's credential. `is_taken` says that the Node exists already.
+            # This stores the public key as the node's credential. `is_taken` says that the Node exists.
             await self._credentials.join_node(
                 request.name, request.public_key, token, is_taken=node is not None
             )
@@ -100,11 +100,11 @@ class IdentityService:
         """
         keys = self._keys
         caller = CALLER.get()
-        # `keys.trust` is the cluster's record of its CA certificates and of how far authentication has been
-        # turned on. MOVING is the first such stage with certificates. The keyring has the private keys with
-        # which this master signs.
+        # `keys.trust` is the cluster's record of its CA certificates and of its `stage`. A cluster that began
+        # without authentication goes through OPEN, PREPARING, MOVING and SECURE, and nodes get certificates
+        # from MOVING on. The keyring has the private keys with which this master signs.
         await keys.wait_until(lambda: keys.trust.stage >= MOVING and keys.has_keyring)
-        # A master with a stale cache would send the authorities that the caller has already replaced.
+        # A master with a stale cache would send CA certificates that the caller has already replaced.
         await self._gate.credential_cache.catch_up()
         credential = self._gate.credential_cache.by_id.get(caller.credential)
         if credential is None or not caller.user.node:
@@ -137,7 +137,8 @@ class IdentityService:
         account = self._cached(node, SERVICE_ACCOUNT, namespace, name) or await self._get_account(
             namespace, name
         )
-        # An automatic token is one that the pod has not asked for, so the ServiceAccount can turn it off.
+        # An agent sets `automatic` when it requests the automounted token of a pod that leaves
+        # automountServiceAccountToken unset. The ServiceAccount's field of that name then decides.
         if (
             request.automatic
             and account.HasField("automountServiceAccountToken")
@@ -178,8 +179,9 @@ class IdentityService:
     async def _pod_to_bind(self, request: pb.TokenRequest, node: str) -> "core.Pod":
         """Returns the pod to which the token will be bound. `node` is the calling node, or "".
 
-        A node gets only the tokens that one of its own pods asks for. Mirror pods do not count, because a
-        node can create those at will. Raises: Forbidden.
+        A node gets a token only for a pod that is scheduled to it, and only for audiences that the pod's
+        projected volumes name. Mirror pods do not count, because a node can create those at will.
+        Raises: Forbidden.
         """
         with contextlib.suppress(NotFound):
             pod = self._cached(node, POD, request.namespace, request.pod) or await self._objects.get(
@@ -215,14 +217,17 @@ class IdentityService:
         from orchestra.control.controllers.auth.service_accounts import create_default_account
 
         # The first pod of a new namespace may come before the controller has created the account.
-        # `guarded(())` returns a store for the master's own writes, which skips the admission plugins that
-        # check the caller.
+        # `guarded` returns a store for the master's own writes, which skips the admission plugins that check
+        # the caller. Its argument lists preconditions for each write, here none.
         await create_default_account(self._objects.guarded(()), namespace)
         return await self._objects.get(SERVICE_ACCOUNT, namespace, name)
 
 
 def _has_default_token(pod: "core.Pod", account: "core.ServiceAccount") -> bool:
-    """Whether a pod mounts a token without an audience. Pods of release 0.4.0 need no volume for it."""
+    """Whether a pod mounts a token without an audience, by automounting or in a projected volume.
+
+    A pod that Orchestra 0.4.0 has created has no volume for its automounted token.
+    """
     # `wants_token` evaluates automountServiceAccountToken of the pod, or else of its account.
     return wants_token(pod.spec, account) or any(not each.audience for each in projected_tokens(pod))
 

@@ -2,14 +2,14 @@
 
 The leader is the leading control plane server, and an agent is Orchestra's kubelet and kube-proxy.
 
-Changes collect in a `SharedTable`. A *round* first *seals* them, which closes them into one chunk for all
-agents. It then wakes the outbox (the send queue) of each agent, which fetches the chunks that its agent
-lacks.
+Changes collect in a `SharedTable`. A *round* first *seals* them: the changes since the last seal become one
+*chunk*, which is encoded once for all agents. The round then wakes the outbox (the send queue) of each agent,
+which fetches the chunks that its agent lacks.
 
 The table's *position* identifies its state after a seal. It has the `number` of seals so far, the store
 revision up to which the table is complete, and the `drain_version` (see `Rounds`) at that time. The table
-also remembers removed objects, for agents that reconnect. `record_list` tells it that it may have missed
-removals before a revision, at which an informer has listed all its objects.
+also remembers removed objects, for agents that reconnect. An informer that lists its objects may have missed
+earlier removals, so `table.record_list` gets the revision of each such list.
 
 In a small cluster a round finishes at once. In a large cluster it takes AGENT_SECONDS for each agent, and all
 changes that arrive meanwhile share the next round. So the leader sends a bounded number of messages a second.
@@ -32,12 +32,13 @@ AT_ONCE: Final = 32
 AGENT_SECONDS: Final = 0.001
 # While many pods are being created, a round takes this many times as long, unless something waits for it.
 BURST_FACTOR: Final = 4
-# How many outboxes of a large cluster are woken in one event loop iteration, by rounds or by other updates.
+# How many outboxes of a large cluster are woken in one event loop iteration. This also counts the outboxes
+# that call `wake` themselves, when they have an update for only their own agent.
 _WAKES_MAX: Final = 64
-# A change waits for the rest of the current round, and then for its own. A third allows for a busy master.
+# A change waits for the rest of the current round, and then for its own. A third round is a safety margin.
 _ROUNDS_TO_ARRIVE: Final = 3
-# While no agent is connected, the table is sealed after this many changes. Otherwise its unsealed records of
-# removed objects would grow without limit.
+# While no agent is connected, the table is sealed after this many changes. Only a seal makes it forget the
+# oldest removed objects, so they would otherwise pile up without limit.
 _UNSEALED_MAX: Final = 256
 
 
@@ -53,7 +54,8 @@ class Rounds:
         self._store = store
         self._drain_version = drain_version
         self._nodes = informers.of(NODE)
-        # The informers whose objects have revisions in the table.
+        # The informers whose objects are in the table with their resourceVersions. Other entries, such as
+        # image tags, have a fixed revision so high that every reconnecting agent gets them again.
         self._informers = self._nodes, informers.of(SERVICE), informers.of(ENDPOINT_SLICE)
         # The wake-up events of all outboxes, as an ordered set.
         self._outbox_events: dict[asyncio.Event, None] = {}
@@ -80,20 +82,21 @@ class Rounds:
         It is 0 in a small cluster, which has no rate limit. Code that waits until all agents have a change
         extends its timeout by this delay.
         """
-        # Nodes count too, because most agents have yet to connect after a change of leader.
+        # Use the number of Nodes if it is larger: after a change of leader, most agents have yet to connect.
         agents = max(len(self._nodes), len(self._outbox_events))
         return round(max(0, agents - AT_ONCE) * AGENT_SECONDS * _ROUNDS_TO_ARRIVE * 1000)
 
     def put(self, key: Hashable, update: bytes, revision: int, precedes: str | None = None) -> bool:
-        """Records an object's encoded update, and returns whether it is a change.
+        """Records an object's new state, and returns whether it is a change.
 
+        `update` is the encoded message for the agents, and `revision` the store revision of the change.
         `precedes` is the namespace whose pods must not reach their nodes before this change (see
         `SharedTable.put`).
         """
         return self._change(key, SharedEntry(update, revision), precedes)
 
     def remove(self, key: Hashable, update: bytes, precedes: str | None = None) -> bool:
-        """Records an object's removal, and returns whether the object was in the table."""
+        """Records an object's removal, which `update` tells agents. Returns whether it was in the table."""
         return self._change(key, SharedEntry(update, self._store.revision, is_removal=True), precedes)
 
     def _change(self, key: Hashable, entry: SharedEntry, precedes: str | None) -> bool:
@@ -109,7 +112,10 @@ class Rounds:
         return True
 
     def record_subscription(self) -> None:
-        """Records that the table receives all changes of the informers from their current revisions on."""
+        """Tells the table that it has missed no removal after the informers' current revisions.
+
+        Call it when the handlers that call `put` and `remove` have subscribed to the informers.
+        """
         self.table.record_list(max(source.revision for source in self._informers))
 
     def join(self, wake: asyncio.Event) -> None:
@@ -145,7 +151,8 @@ class Rounds:
     def expedite(self) -> None:
         """Suspends the slowdown by BURST_FACTOR until all changes so far have been through a round.
 
-        It is called when something waits for those changes, such as connections that wait for an endpoint.
+        It is called when those changes are urgent, such as when agents hold connections to a Service that is
+        scaled to zero until it has an endpoint.
         """
         self._awaited_number = self.table.next_position_number()
 

@@ -46,7 +46,7 @@ class TokenSecretsReconciler:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._authority = authority
         # Writes objects and remembers their revisions, so that `wait_until_cached` can wait until the
-        # informer's cache shows this controller's earlier writes for a key.
+        # informer's cache shows this controller's earlier writes of a Secret.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._secrets = context.informers.of(SECRET)
         self._accounts = context.informers.of(SERVICE_ACCOUNT)
@@ -81,6 +81,7 @@ class TokenSecretsReconciler:
         """Fills a Secret, renews it when the CA is rotated, and deletes it when its account is deleted."""
         await self._writes.wait_until_cached(key, self._secrets)
         secret = self._secrets.get(*key)
+        # This is empty if the cluster has no CA.
         ca_pem = self._authority.certificates()
         if secret is None or secret.type != TOKEN_TYPE or not ca_pem:
             return DONE
@@ -111,7 +112,7 @@ class TokenSecretsReconciler:
         annotations = filled.metadata.annotations
         data = filled.data
         annotations[ACCOUNT_UID] = account.metadata.uid
-        # This is the key `ca.crt`.
+        # CA_FILE is "ca.crt".
         data[service_account_files.CA_FILE] = ca_pem
         data[service_account_files.NAMESPACE] = secret.metadata.namespace.encode()
         # The id of the key that signs new tokens. A token that another key has signed is replaced.

@@ -58,7 +58,8 @@ from orchestra.store.informer import latest
 
 # The name of the index of autoscalers by "namespace/kind/name" of their target.
 _BY_TARGET: Final = "target"
-# A decision reads every pod. So the next one waits this long for each pod, and at most a second in total.
+# A decision reads every pod of the target. So it is followed by a pause in that autoscaler's reconciles, of
+# this time multiplied by the number of pods, and at most a second.
 _COOLDOWN_NS_PER_POD: Final = 1_000_000
 
 
@@ -76,7 +77,8 @@ class _AutoscalerState:
     uid: str
     # The recent recommendations and changes of the replicas.
     history: AutoscalerHistory = field(default_factory=AutoscalerHistory)
-    # The warnings of the last decision, without their numbers. A lasting warning is recorded only once.
+    # The warnings of the last decision, so that a lasting one is recorded only once. Numbers such as times
+    # and ports are removed from their messages, so that repeated failures compare equal.
     warned: frozenset[ReasonAndMessage] = frozenset()
 
 
@@ -98,7 +100,8 @@ class AutoscalersReconciler:
         self._autoscalers.add_index(_BY_TARGET, _target_of)
         self._autoscalers.subscribe(self._autoscaler_changed)
         pods = context.informers.of(POD)
-        # Has each autoscaler's pod selector in a shared index, and calls the handler for the matching pods.
+        # Keeps each autoscaler's pod selector in `context.selections`, an index that several controllers
+        # share. When a pod changes, it calls the handler with the key of each autoscaler that selects it.
         self._selectors = ControllerSelectors(context.selections, self._pod_changed)
         # The informers, by kind, of all kinds that may be targets.
         self._caches = context.informers.subscribe_all(
@@ -127,7 +130,7 @@ class AutoscalersReconciler:
             self.queue.add(key_of(latest(old, new)))
 
     def _pod_changed(self, key: Key, old: core.Pod | None, new: core.Pod | None) -> None:
-        # A change is relevant if it can affect what the pod's workload does or reports.
+        # `is_relevant_pod_change` says whether the change can affect what the pod's workload does or reports.
         if is_relevant_pod_change(old, new) or (old and new and old.spec.nodeName != new.spec.nodeName):
             self.queue.add(key)
 
@@ -153,8 +156,8 @@ class AutoscalersReconciler:
             spec.scaleTargetRef,
         ):
             state = self._states[key] = _AutoscalerState(spec, autoscaler.metadata.uid)
-            # Drop the adapters' readings: the new history does not know how many pods were ready when they
-            # were taken.
+            # Drop the adapters' readings. The plan looks up in the history how many pods were ready when a
+            # reading was taken, and the new history does not go back that far.
             self._adapters.follow(key, {})
         try:
             scale = await self._targets.scale(autoscaler)
@@ -224,7 +227,8 @@ class AutoscalersReconciler:
             uid = pod.metadata.uid
             load = context.loads.load_of(uid)
             if load is not None:
-                # The measurement's end is in wall time, and the plan needs its start in monotonic time.
+                # `load` was measured over `window_ns`, ending at the wall time `at_ns`. The plan needs the
+                # start of that window in monotonic time.
                 began_ns = now_ns - max(0, wall_ns - load.at_ns) - load.window_ns
                 loads[uid] = PodUsage(began_ns, load.window_ns, load.containers)
         # The other autoscalers that select some of the same pods.
@@ -262,7 +266,8 @@ class AutoscalersReconciler:
     ) -> None:
         """Records new warnings, and writes the status if it has changed.
 
-        A change within the noise of measurements is written only if the spec was edited too.
+        If `is_worth_writing` finds that only the metrics' values differ, and only by the noise of
+        measurements, the status is not written, unless the spec was edited since the last reconcile.
         """
         for warning in report.warnings:
             if without_numbers(warning) not in state.warned:

@@ -48,7 +48,8 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
         writes: makes the controller's writes, and remembers them under the owner's key, so that its next
             reconcile can wait until the informers show them.
         is_relevant_change: whether a change of a dependent, from old to new, needs a reconcile of its owner.
-        may_adopt: whether a workload still needs a reconcile when a matching orphan appears.
+        may_adopt: whether a workload needs a reconcile when an orphan that it selects appears. A finished
+            Job, for example, does not.
 
     Attributes:
         owners: the informer of the workloads.
@@ -71,7 +72,7 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
         self._queue = queue
         self._writes = writes
         self._is_relevant_change = is_relevant_change
-        # `of_metadata` says that the index depends only on the metadata.
+        # With `of_metadata`, the index function is skipped for updates that leave the metadata unchanged.
         self.cache.add_index(_ORPHANS, _orphan_namespace, of_metadata=True)
         self.owners.add_index(
             _ADOPTING, lambda owner: (owner.metadata.namespace,) if may_adopt(owner) else ()
@@ -139,7 +140,7 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
         """Writes the owner references that adopt and release objects, as planned.
 
         `ownership.adopt` has the orphans that the owner's selector matches, and `ownership.release` has the
-        owner's dependents that it no longer matches.
+        owner's dependents that the selector no longer matches.
 
         Raises: Conflict if the owner is being deleted, or if another controller has adopted an object first.
         """

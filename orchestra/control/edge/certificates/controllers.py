@@ -7,7 +7,7 @@
 each certificate on the objects that request it.
 
 A `Supervisor` runs named tasks until its block ends, and restarts a task that crashes, after a back-off. Its
-`wait_for_failure` ends only for a task that must not be restarted, so here it waits until it is cancelled.
+`wait_for_failure` watches only tasks started with `restart=False`. None here is, so it waits until cancelled.
 """
 
 import asyncio
@@ -46,9 +46,9 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
 
     edge: the state that the controllers of HTTP routing share. It includes the route table (`edge.table`),
         from which the nodes' HTTP proxies get the routes of all Ingresses and Gateways.
-    caught_up: tells `edge/loader.py` that this module's routes, those for ACME challenges, are in the table.
+    caught_up: tells `edge/loader.py` that it need not wait for this module to fill the route table.
     """
-    # The proxies need no route from this module in order to start serving.
+    # This module adds only temporary routes, for ACME challenges. The proxies can start serving without them.
     caught_up()
     kinds = edge.context.objects.kinds
     redefined = asyncio.Event()
@@ -76,6 +76,7 @@ async def _run_controllers(edge: Edge) -> None:
         # The last two arguments connect to an ACME server, and resolve a host name in DNS.
         issuer = CertificateIssuer(edge, requesters, tasks, acme_client.connect, acme_orders.resolve)
         status = CertificateStatusReconciler(context, requesters, issuer.statuses)
+        # These callbacks let the index queue a Secret for the issuer, or an Ingress or Gateway for `status`.
         requesters.secret_changed = issuer.enqueue
         # A user requests a retry by changing an annotation of the Ingress or Gateway.
         requesters.retry_requested = issuer.retry
@@ -86,7 +87,8 @@ async def _run_controllers(edge: Edge) -> None:
             stack.callback(status.queue.close)
             await _RequesterWatcher(edge, requesters).follow(tasks, stack)
             stack.callback(edge.secrets.informer.subscribe(issuer.secret_changed))
-            # The route table must be complete, because its routes also decide which namespace owns a host.
+            # Only the namespace that first names a host gets certificates for it, and HTTPRoutes and
+            # GRPCRoutes count too. The index finds those in the route table, so it must be complete.
             await edge.wait_initial_sync()
             await issuer.start()
             tasks.start("issuer", Controller("tls-certificate", issuer, _WORKERS).run)
@@ -103,7 +105,7 @@ class _RequesterWatcher:
         objects = edge.context.objects
         informers = edge.context.informers
         found = (objects.kinds.in_group(gateways.GROUP, name) for name in (_GATEWAY, _GATEWAY_CLASS))
-        # The shared informers have only the metadata of custom objects.
+        # The shared informers have only the metadata of custom objects, so these kinds get private ones.
         self._custom_informers = {kind.kind: Informer(objects, kind) for kind in found if kind is not None}
         self._ingress_classes = informers.of(INGRESS_CLASS)
         self._caches: dict[str, Informer] = {

@@ -3,7 +3,7 @@
 `orchestra fleet` installs a cluster on hosts over SSH, from a "bundle" of archives, of which this module
 makes one. If all libraries that are installed on the user's computer suit the host's platform, those are
 packed. Otherwise pip downloads wheels for that platform. The parameter `workspace` provides a download cache,
-a scratch folder, and a callback for messages to the user.
+unused scratch paths (`new_path`), and a callback for messages to the user (`report`).
 """
 
 import asyncio
@@ -37,7 +37,7 @@ from orchestra.images.workspace import BuildWorkspace
 
 _PIWHEELS: Final = "https://www.piwheels.org/simple"
 # Files that are not packed: those outside site-packages (scripts), bytecode, files for compilers and type
-# checkers, and the installer's records.
+# checkers, and the files in which pip notes how a library was installed.
 _EXCLUDED: Final = re.compile(
     r"^/|(^|/)\.\./|\.(pyc|pyi|pyx|pxd|pxi|c|cpp|h)$|\.dist-info/(INSTALLER|REQUESTED|direct_url\.json)$"
     # The extensions of the CEL library take 48 MB, and Orchestra loads none of them.
@@ -59,8 +59,8 @@ async def pack_libraries(
     """
     found, missing = await asyncio.to_thread(_resolve_installed, source.requirements, platform)
     if missing:
-        # pip's variables select the index. The key also has Orchestra's version, so that a new Orchestra gets
-        # the libraries' latest fixes.
+        # The cache key has pip's environment variables, because they select the package index. It also has
+        # Orchestra's version, so that a new Orchestra gets the libraries' latest fixes.
         pip_variables = sorted((name, value) for name, value in os.environ.items() if name.startswith("PIP_"))
         key = source.version, source.requirements, platform, pip_variables, extra_indexes(platform)
         folder = workspace.cache_path("wheels", key)
@@ -193,7 +193,8 @@ async def _download(requirements: Sequence[str], platform: HostPlatform, workspa
     wheels = workspace.new_path()
     folder = workspace.new_path()
     arguments = (f"--dest={wheels}", *options, *wanted)
-    # The error for a missing pip names this purpose. The result is "" on success, or else pip's output.
+    # If pip is not installed, `run_pip` raises an error that names this purpose. It returns "" on success,
+    # or else the end of pip's output. `markers` makes pip evaluate environment markers as on the host.
     purpose = f"a bundle for {platform}"
     if failure := await run_pip("download", *arguments, needed_by=purpose, markers=platform.markers()):
         raise OrchestraError(_explain_failure(failure, platform))

@@ -1,8 +1,9 @@
 """Authentication: finds the user behind a certificate, a token or a local connection.
 
 `filters/gate.py` calls it for each new caller. A valid signature is not enough for a user or a node: the
-caller must also have a stored credential (see `CredentialCache`). So a revoked credential stops working at
-once, and no certificate needs to expire.
+store must also have a `Credential` record with the certificate's public key. So revoking that record takes
+effect at once, without waiting for a certificate to expire. A "stored token" is a token whose hash is in such
+a record, unlike a ServiceAccount's signed token. `CredentialCache` has the records, `by_id` and `by_key`.
 
 A master is a control plane server, and a local caller is root or the master's own Unix user on its machine,
 outside of pods. An authority is one of the cluster's certificate authorities. After a rotation, the old
@@ -87,12 +88,15 @@ class Authenticator:
         self._attached: tuple[CredentialCache, CachingAuthorizer] | None = None
 
     def attach(self, credential_cache: CredentialCache, authorizer: CachingAuthorizer) -> None:
-        """Connects the caches of credentials and roles, once the store is open."""
+        """Connects the `caches`, once the store is open."""
         self._attached = credential_cache, authorizer
 
     @property
     def caches(self) -> tuple[CredentialCache, CachingAuthorizer]:
-        """The caches of credentials and of roles. Raises: Unavailable before `attach`."""
+        """The cache of Credential records, and the authorizer, whose `cache(kind)` returns an informer.
+
+        Raises: Unavailable before `attach`.
+        """
         if self._attached is None:
             raise Unavailable("this master is starting: call again", retry_after_ms=100, not_done=True)
         return self._attached
@@ -155,9 +159,11 @@ class Authenticator:
         credential = self.caches[0].by_id.get(id_)
         if credential is None or not hmac.compare_digest(credential.token_hash, token_hash(token)):
             raise UnknownCredential(f"the token {id_} is wrong or was revoked: {_HOW_TO_GET_CREDENTIALS}")
-        # Until a browser has begun the session, its token is only the code in a sign-in link.
+        # A new session's record has the hash of a one-time code, which is part of a sign-in link. The browser
+        # exchanges the code for the real token, and that sets `has_begun`.
         if credential.HasField("session") and not credential.session.has_begun:
             raise UnknownCredential("this is the code of a link to the dashboard, and no token")
+        # A session that a caller without credentials created in an open cluster has the user UNSECURED.
         if credential.name == UNSECURED.name and self._keys.is_secure:
             raise Unauthorized("the session is from before the cluster was closed: run `orchestra dashboard`")
         return _identity(credential)._replace(audiences=_matching_audiences(API_AUDIENCES, audiences))
@@ -186,6 +192,7 @@ class Authenticator:
         advice = f"get a new one with `orchestra user create {subject.name}`"
         if credential is None:
             raise UnknownCredential(f'the certificate of "{subject.name}" was revoked: {advice}')
+        # Nodes are exempt, because one that was switched off during a rotation has only its old certificate.
         if credential.type != Credential.NODE and authority not in self._keys.unretired_authority_ids:
             raise Unauthorized(
                 f'the certificate of "{subject.name}" is from a retired authority: revoke it, and {advice}'
@@ -219,6 +226,7 @@ class Authenticator:
         if claims.node and not claims.pod:
             bound.append((authorizer.cache(NODE), claims.node, claims.node_uid))
         for cache, name, uid in bound:
+            # The informer of Nodes ignores the namespace.
             obj = cache.get(claims.namespace, name)
             if obj is None or obj.metadata.uid != uid:
                 raise UnknownCredential(f'the token has ended with its {cache.kind.singular} "{name}"')

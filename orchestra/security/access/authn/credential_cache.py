@@ -3,8 +3,8 @@
 A master is a control plane server. A credential lets a user, a node or a joining machine authenticate. The
 Trust record has the cluster's certificate authorities, and for each master an encrypted copy of the keyring,
 which holds the cluster's secret keys. It also has the stage: how far the command `orchestra cluster secure`
-has turned on TLS and authentication. Both records are defined in `trust_v1.proto`, and `store_layout` has
-their keys in the cluster's key-value store.
+has turned on TLS and authentication. Both records are defined in `trust_v1.proto`, and `store_layout` says
+where they are in the cluster's key-value store.
 
 Credentials are written by optimistic concurrency. A caller supplies a plan: a function that reads the cache
 and returns the credentials to write and to remove. The transaction succeeds only if no master has written
@@ -85,12 +85,13 @@ class CredentialCache:
         # The credentials by their ID, and those with a certificate also by their public key.
         self.by_id: dict[str, pb.Credential] = {}
         self.by_key: dict[bytes, pb.Credential] = {}
-        # The IDs of each node's credentials. A node has one, unless two machines compete for its name.
+        # The IDs of the credentials for each node name. There are several only if an administrator has added
+        # a node under a name that already had one.
         self.by_node: dict[str, tuple[str, ...]] = {}
         # Called when a credential has been removed.
         self.on_removal: Callable[[], None] = lambda: None
-        # Called instead when a browser's dashboard session ends. After a removal the master checks the
-        # credentials of all connected nodes again, which users must not be able to cause by logging out.
+        # Called instead when a browser's dashboard session ends. `on_removal` makes the master check the
+        # credentials of all connected nodes again, which is too much work to do at every logout.
         self.on_session_end: Callable[[], None] = lambda: None
         # This wrapper puts a deadline on each call. Its `unguarded` is the plain store.
         self._store = GuardedStore(store)
@@ -154,6 +155,7 @@ class CredentialCache:
         id_ = kv.key.removeprefix(store_layout.CREDENTIALS).decode(errors="replace")
         was_session = id_ in self.by_id and self.by_id[id_].HasField("session")
         self._set(id_, None)
+        # The watch event of a deletion has an empty value.
         if kv.value:
             self._set(id_, pb.Credential.FromString(kv.value))
         elif was_session:
@@ -285,11 +287,12 @@ class CredentialCache:
             kv = await self._store.get(store_layout.TRUST)
             stored = pb.Trust.FromString(kv.value if kv else b"")
             keys.adopt(stored)
-            # Start from this master's copy. It becomes the first stored record, and replaces a deleted one.
+            # Start from this master's copy. If the store has no record yet, or it was deleted, this stores
+            # one.
             trust = copy_of(keys.trust)
             if keys.path is None and not trust.keyring_version:
-                # A master without a key file cannot keep keys, so the record holds the keyring unencrypted,
-                # in the field `clear_keyring`.
+                # There is no keyring yet, and this master has no file in which to keep a private key for
+                # decrypting one. So the record will hold the keyring unencrypted, in `clear_keyring`.
                 trust.clear_keyring.SetInParent()
             change(trust, copy_of(keys.keyring))
             if trust == stored:
@@ -305,7 +308,7 @@ class CredentialCache:
     async def bump_revision(self) -> None:
         """Advances the store's revision without changing any credential. Raises: ApiError.
 
-        Callers need a new revision in order to compact the store's history, or to replace its snapshots.
+        Callers need such a write before they compact the store's history, or have it take a new snapshot.
         """
         await self._wait_for_revision(
             (await self._store.commit((), [Put(store_layout.CHANGES, b"")])).revision
@@ -338,7 +341,7 @@ class CredentialCache:
                 await keys.wait_for_newer(version)
 
     async def _confirm_trust(self) -> None:
-        """Saves the keys, confirms that in the Trust record, and passes the keyring on to other masters.
+        """Saves this master's key file, confirms that in the Trust record, and shares the keyring.
 
         Commands such as `orchestra cluster secure` wait until every master has confirmed.
         """
@@ -358,16 +361,17 @@ class CredentialCache:
             members = self.members()
             if members and keys.name not in members:
                 return
-            # Register only once. Two masters with the same name on an external etcd cluster would otherwise
-            # overwrite each other's key forever.
+            # Write this master's public key only once per process, unless its entry is gone. Two masters with
+            # the same name on an external etcd cluster would otherwise overwrite each other's forever.
             if not self._is_registered or keys.name not in trust.masters:
                 trust_record.register_master(trust, keys.name, keys.public_key)
             own = trust.masters[keys.name]
             if own.public_key == keys.public_key:
-                # `stage_max` is lowered if one of this master's servers cannot switch to TLS.
+                # `stage_max` is SECURE, or OPEN if one of this master's listeners cannot switch to TLS.
                 own.stage = min(stage, keys.stage_max)
                 own.keyring_version = keyring_version
                 own.encrypted = encrypted
+            # This creates the first keyring, or encrypts the existing one for the masters that lack it.
             trust_record.distribute_keys(trust, keyring, members, self.now_seconds())
 
         await self.change_trust(change)

@@ -1,12 +1,13 @@
 """Confines a node's credential to its own objects, as Kubernetes' admission plugin NodeRestriction does.
 
 `admission/plugins.py` calls `write_refusal` for each write by a node, through REST or gRPC, and
-`authorizer.py` calls `is_bound` for the Node authorizer. Orchestra's own agents (the node daemons) write only
-through their session (one long gRPC stream), which has its own checks in `control/agents`, so this module is
-loaded on demand. Token requests are checked in `api/requests/tokens.py`.
+`authorizer.py` calls `is_bound` for the Node authorizer. Both import this module only then. It is rarely
+needed, because Orchestra's own agents (the node daemons) write only through their session (one long gRPC
+stream), which has its own checks in `control/agents`. Token requests are checked in `api/requests/tokens.py`.
 
-In a `Request`, `obj` is the new object and `old` is the stored one, or None for a create. `existing` is `old`
-where that cannot be None. `same` compares two messages as Kubernetes would.
+In a `Request`, `obj` is the new object, or for a delete a copy of the stored one. `old` is the stored object,
+or None for a create, and `existing` returns `old` after asserting that it is not None. `same` compares two
+messages, and treats an unset field and its zero value as equal wherever Kubernetes does.
 """
 
 from collections.abc import Callable, Mapping
@@ -102,7 +103,7 @@ def write_refusal(node: str, request: Request[Any]) -> str:
 
 
 def _name_of(request: Request) -> str:
-    """Returns the object's exact name. `Request.name` may instead be the prefix in `generateName`."""
+    """Returns metadata.name. `Request.name` would return `generateName` until a name is generated."""
     name: str = (request.old or request.obj).metadata.name
     return name
 
@@ -143,8 +144,8 @@ def _node_refusal(node: str, request: Request[core.Node]) -> str:
     if request.subresource:
         # The store ignores the spec and the masters' annotations in a write of the status.
         return ""
-    # Kubernetes has neither of these two rules. In Orchestra every node routes by these ranges, and the
-    # masters act on these annotations.
+    # Kubernetes has neither of the next two rules. In Orchestra every node routes traffic by the other
+    # nodes' podCIDRs, and the masters act on the annotations with _MASTERS_PREFIX.
     if new.spec.podCIDRs and new.spec.podCIDRs != old.spec.podCIDRs:
         return f'node "{node}" is not allowed to choose its podCIDRs'
     changed = _changed_keys(new.metadata.annotations, old.metadata.annotations)

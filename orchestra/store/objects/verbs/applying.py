@@ -4,15 +4,15 @@
 but runs in the API server; Orchestra's gRPC API calls it. `server_apply` is Kubernetes' server-side apply,
 whose merge rules are in `orchestra.objects.ownership`. Both create the object if it does not exist.
 
-`write_options.view` is the API version of the request. A `WriteScope` is the context in which managed fields
-are recorded: the field manager, the API version (its `form`), the subresource and the time. "Packed" managed
-fields are in the compressed encoding that the store keeps.
+A `Resource`, also called a "form" or a "view", is a kind as one API version serves it. `write_options.view`
+is that of the request. A `WriteScope` is the context in which managed fields are recorded: the field manager,
+the `form`, the subresource and the time. "Packed" managed fields are in the store's compressed encoding.
 
 The base class `Writer` provides these helpers:
 
 - `_run_pure` runs a step without I/O, in a thread if its `size` is large. `weight_of` estimates that size.
 - `_with_custom_version` sets `write_options.view` for a custom kind (one of a CustomResourceDefinition).
-- `_custom.writer` prepares the writes of such kinds, and `_managers` records managed fields.
+- `_custom.writer` prepares the writes of custom kinds, and `_managers` records managed fields.
 - `_retrier` builds and commits a write, and repeats both after a conflict. `_rewrite` updates an object in
   that way with the result of a function.
 """
@@ -73,7 +73,7 @@ class ApplyingWriter(Writer):
         )
 
         def make(found: ObjectT, write_options: WriteOptions) -> "ObjectT | None":
-            """Returns the stored object `found`, merged with the manifest."""
+            """Returns the stored object `found` merged with the manifest, or None if nothing changes."""
             nonlocal old
             old = found
             new = patching.three_way_merged(kind, found, manifest, write_options.view)
@@ -127,7 +127,7 @@ class ApplyingWriter(Writer):
         body: the manifest as parsed JSON, in the version `write_options.view`, or in any version of the kind
             if that is None. For the subresource "scale" it is a Scale.
         force: whether to take over conflicting fields from other managers.
-        Raises: Conflict, with a violation for each field that others own; BadRequest; Invalid; NotFound.
+        Raises: Conflict, which lists the fields that other managers own; BadRequest; Invalid; NotFound.
         """
         if not write_options.manager:
             raise BadRequest("a server-side apply needs the name of a field manager")
@@ -204,6 +204,7 @@ class ApplyingWriter(Writer):
             try:
                 return (await self._retrier.run(kind, namespace, name, build_update)).obj, False
             except NotFound as error:
+                # Go on to create the object only if it is the thing that was not found.
                 if subresource or (error.kind, error.name) != (kind.resource, name):
                     raise
             with suppress(AlreadyExists):
@@ -221,11 +222,11 @@ def _merge_manifest(
             # For a custom kind, this rejects nulls that the schema does not allow.
             view.check_applied(new, config, scope.subresource)
         # Orchestra can scale workloads of the SCALE_TO_ZERO_KINDS to zero while they are idle. Such a
-        # workload has the annotation ASLEEP, with the replicas that it gets back at the next request to it.
+        # workload has the annotation ASLEEP, with the replicas that it gets back when traffic arrives for it.
         # `waking_replicas` returns that number, or 0 for any other workload.
         if kind_of(new) in SCALE_TO_ZERO_KINDS and waking_replicas(new) and sets_zero_replicas(config):
-            # The manifest now asks for zero replicas explicitly, so no request may start the workload again.
-            # This value makes the update remove the annotation.
+            # The manifest now asks for zero replicas explicitly, so traffic must not start the workload
+            # again. This value makes the update remove the annotation.
             new.metadata.annotations[ASLEEP] = STAYS_DOWN
         return new, packed_managed_fields
     # Only an apply of a whole object can create one.

@@ -9,9 +9,9 @@ Kubernetes lacks keep brief measurements from adding more pods than a lasting lo
 
 The history has time series, and `numbers_within` returns a series' values of the last so many seconds:
 
-- `highs` and `lows`: earlier recommendations, of which `highs` keeps only those that can still be the maximum
-  of a stabilization window, and `lows` those that can still be its minimum.
-- `lasting_lows`: like `lows`, without the dips that brief measurements and new pods have caused.
+- `lows`: earlier recommendations, as far as they can still be the minimum of a stabilization window.
+- `highs`: the same for the maximum, but each was first capped (`allowed` in `apply_behavior`).
+- `lasting_lows`: like `lows`, without the dips that were seen while `may_be_low` was true.
 - `sustained`: like `highs`, for the argument `sustained` of `apply_behavior`.
 - `changes`: the replicas that the autoscaler has added, and as negative numbers those that it has removed.
 """
@@ -23,13 +23,13 @@ from typing import Final, NamedTuple
 from orchestra.control.controllers.autoscaling.plans.history import AutoscalerHistory, numbers_within
 from orchestra.pb import autoscaling_v2 as v2
 
-# Kubernetes decides once in this period. We may decide more often, so its limit per decision is our limit per
-# period.
+# Kubernetes decides once in this period. We may decide more often, so we apply its default limit on one
+# scale-up to the sum of all changes in this period.
 SYNC_SECONDS: Final = 15
 # Kubernetes' default stabilization window for scaling down.
 _DOWN_WINDOW_SECONDS: Final = 300
-# Brief measurements that agree for this long count as a lasting load. That is needed because all measurements
-# are brief while new pods keep starting.
+# The lowest recommendation of this many seconds counts as a lasting load, even if it came from brief
+# measurements. That is needed because all measurements are brief while new pods keep starting.
 _CONFIRMING_SECONDS: Final = 30
 
 # The reason and the message of a condition or an event.
@@ -86,7 +86,8 @@ def apply_behavior(
         sustained: the replicas that the load needs if the pods with brief measurements count as idle.
         steady: the highest proposal of the metrics that have no brief measurement.
         floor: the fewest replicas that are safe, given that some measurements are missing or outdated.
-        may_be_low: whether the measurements may show less than the lasting load.
+        may_be_low: whether the measurements may show less than the lasting load, because they are brief or
+            some pods are too new to be counted.
     """
     # Without a recent recommendation, the current replicas count as one. So a whole stabilization window
     # passes before they are reduced.
@@ -96,8 +97,9 @@ def apply_behavior(
         """Returns the replicas of some seconds ago, as far as this autoscaler has changed them."""
         return current - sum(numbers_within(history.changes, seconds, now_ns))
 
-    # Brief measurements justify one scale-up step beyond what the lasting load has recently needed. Otherwise
-    # each spike of a series, which Kubernetes would average away, would add another step.
+    # Brief measurements justify one step beyond the most replicas that the lasting load has recently needed.
+    # A step is what the scale-up policies allow in one period. Otherwise each spike of a series, which
+    # Kubernetes would average away, would add another step.
     sustained = max(sustained, min([wanted, *numbers_within(history.lows, _CONFIRMING_SECONDS, now_ns)]))
     lasting_replicas = max(
         [spec.minReplicas, *numbers_within(history.sustained, _DOWN_WINDOW_SECONDS, now_ns)]
@@ -132,9 +134,9 @@ def apply_behavior(
         else:
             replicas = spec.minReplicas
             limited = TOO_FEW
-    # The history gets only the part of the recommendation that the scale-up limit allows, so that a load that
-    # has passed adds no further pods. It also gets no more of a spike than is justified, or recurring spikes
-    # would keep the replicas of an earlier load indefinitely.
+    # `highs` gets only the part of the recommendation that the scale-up limit allows, so that it adds no
+    # further pods after the load has dropped. It also gets no more of a spike than is justified, or recurring
+    # spikes would keep the replicas of an earlier load indefinitely.
     allowed = min(wanted, upper_limit, max(justified, steady))
     history = history.with_recommendation(wanted, allowed, sustained, now_ns, may_be_low=may_be_low)
     return BehaviorResult(replicas, able, limited, history)

@@ -1,8 +1,8 @@
 """Decides whether a CronJob starts a Job now, and computes its status. The CronJob controller calls this.
 
-Each scheduled time gets exactly one Job, because the Job's name is derived from the time. The cluster's
-controllers delete that Job only once status.lastScheduleTime has reached its time, so it is not created a
-second time.
+Each scheduled time gets at most one Job, because the Job's name is derived from the time. The history limits
+and ttlSecondsAfterFinished delete that Job only once status.lastScheduleTime has reached its time, so it is
+not created a second time.
 
 `owned` is the Jobs that the CronJob controls. Times are seconds since the epoch.
 """
@@ -106,8 +106,8 @@ def is_active(cron: batch.CronJob, job: batch.Job) -> bool:
 def job_name(cron: batch.CronJob, time: int) -> str:
     """Returns the name of the Job for a scheduled time.
 
-    The suffix is the time in minutes, as in Kubernetes. A time that is not a whole minute is given in
-    seconds.
+    The suffix is the time in minutes, as in Kubernetes. A time that is not a whole minute, which an `@every`
+    schedule can give, is written in seconds.
     """
     return f"{cron.metadata.name}-{time if time % 60 else time // 60}"
 

@@ -5,8 +5,10 @@ node, like the kubelet, and the masters are the control plane servers. A pod is 
 counts as available for a PodDisruptionBudget.
 
 A `Reboot` is a record in an annotation of the Node. `since` is when its current stage began, `message` says
-what it waits for or why it ended, and `force` allows it to evict pods that have no controller. `at` returns a
-copy that has entered another stage. It passes through these stages, of which the middle three are UNDER_WAY:
+what it waits for or why it ended, and `force` allows it to evict pods that have no controller. `masters` and
+`ready` are the counts that `_begin` has recorded. `at` returns a copy of the record in another stage.
+
+A reboot passes through these stages, of which Draining, Rebooting and Returning are UNDER_WAY:
 
 - Waiting: requested, but another reboot or an obstacle delays it.
 - Draining: the node is cordoned, and its pods are evicted.
@@ -34,9 +36,9 @@ from orchestra.pb import core, storage
 
 # A reboot fails if one of its stages takes longer than this.
 STAGE_SECONDS: Final = 30 * 60
-# A replicated volume is a PersistentVolume on one node of which Orchestra keeps a copy on another node. After
-# its pods have stopped, it is copied one last time. A drain waits for that until this long after its start.
-# Without that copy, the volume's pods wait until their node is back.
+# A replicated volume is a PersistentVolume whose data is on one node, and is regularly copied to another.
+# After its pods have stopped, it is copied one last time. The stage Draining waits for that copy only until
+# the stage has lasted this long. Without the copy, the volume's pods wait until their node is back.
 LAST_COPY_SECONDS: Final = 20 * 60
 # The shortest duration of the stage Returning. Until the agent's first reports after the boot are written,
 # pod statuses from before the boot may still show Ready.
@@ -195,7 +197,8 @@ def _plan_draining(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> 
         return RebootStep(node, reboot.at(stages.CANCELLED, cluster.now, "the window has closed"))
     if why := _obstacle(cluster, node, reboot):
         return RebootStep(node, replace(reboot, message=why))
-    # A pod that was created after the cordon tolerates it, so a replacement would return after each eviction.
+    # Pods that were created over a second after the drain began are left alone. They are on the node despite
+    # the cordon, so a replacement would return after each eviction.
     pods = [
         p for p in _pods_to_drain(cluster, node) if p.metadata.creationTimestamp.seconds <= reboot.since + 1
     ]
@@ -232,7 +235,7 @@ def choose_evictions(
     wait_reasons = []
     for pod in sorted(pods, key=lambda pod: (not is_healthy(pod), name_of(pod))):
         workload = workload_of(_controller_uid(pod))
-        # A workload's last ready pod has to wait while another of its pods is on the way.
+        # A workload's last ready pod has to wait while another of its pods is starting or yet to be created.
         why = workload.why_not_to_evict(pod) if workload else ""
         if why:
             wait_reasons.append(f"pod {name_of(pod)} has to wait: {why}")
@@ -258,8 +261,8 @@ def _plan_returning(cluster: RebootObserved, node: core.Node, reboot: Reboot) ->
         if workload.pending_message:
             wait_reasons.append(workload.pending_message)
         elif not node.spec.unschedulable:
-            # This waits for a pod that cannot be scheduled, if there is one. But if a user has cordoned the
-            # node, pods that can run only there are not waited for.
+            # `unschedulable_message` is "" unless the workload has a pod that cannot be scheduled. That pod
+            # is not waited for if a user keeps the node cordoned, because it may need this very node.
             wait_reasons.append(workload.unschedulable_message)
     if any(map(cluster.is_daemon_set, reboot.ready.keys() - _ready_daemons(cluster, node))):
         wait_reasons.append("the pod of a DaemonSet is not ready yet")

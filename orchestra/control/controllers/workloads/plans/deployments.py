@@ -67,7 +67,7 @@ class DeploymentPlan:
     # The Deployment's new status, or None if it is unchanged.
     status: apps.DeploymentStatus | None = None
     events: tuple[RolloutEvent, ...] = ()
-    # The wall time of the progress deadline.
+    # The wall time of the progress deadline, at which to reconcile again; None if no deadline is running.
     requeue_at_ns: int | None = None
 
 
@@ -112,7 +112,8 @@ class _Planner:
             return
         if not create:
             return
-        # `new_size` is how many replicas the new ReplicaSet may have now. None says that it does not exist.
+        # `new_size` is how many replicas the new ReplicaSet may have now. It gets None for that ReplicaSet's
+        # draft, because there is none yet.
         new = deployment_revisions.new_set(
             deployment, deployment_scaling.new_size(deployment, self.drafts, None)
         )
@@ -218,7 +219,7 @@ class _Planner:
         status = deployment_status.status_with_counts(deployment, self.drafts, self.new, self.now_ns)
         if progress:
             deployment_status.report_progress(deployment, status, self.new, self.now_ns)
-            # This copies a ReplicaSet's condition ReplicaFailure.
+            # If a ReplicaSet has the condition ReplicaFailure, this copies it into `status`.
             deployment_status.report_failure(status, self.drafts, self.new)
             if deployment_status.is_complete(deployment, status):
                 self.clean_up()
@@ -241,9 +242,10 @@ def plan(observed: DeploymentObserved, now_ns: int) -> DeploymentPlan:
     planner = _Planner(observed, now_ns)
     if deployment.metadata.HasField("deletionTimestamp"):
         return planner.finish(progress=False)
-    # The condition Progressing shows a pause, or its end.
+    # If the Deployment was paused or resumed, this records that in the condition Progressing.
     deployment_status.report_pause(deployment, planner.draft_status, now_ns)
-    # `is_scaling` means that spec.replicas has changed. That is handled first, without advancing the rollout.
+    # `is_scaling` means that spec.replicas has changed since a non-empty ReplicaSet was last scaled. That is
+    # handled first, without advancing the rollout.
     if deployment.spec.paused or deployment_scaling.is_scaling(deployment, planner.drafts):
         planner.sync_new(create=False)
         # This distributes the Deployment's replicas over its ReplicaSets.

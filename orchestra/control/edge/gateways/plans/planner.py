@@ -1,12 +1,13 @@
 """Keeps the plans of all Gateway API objects up to date, incrementally and without I/O.
 
-A plan is the result for one object: its conditions, and its routes, which the planner puts into the route
-table for the nodes' proxies. `gateways/controllers.py` reports changes and calls `plan` for each outdated
-object.
+A plan is the result for one object: its conditions, and its entries for the route table, from which the
+nodes' proxies get their routing rules. `gateways/controllers.py` reports changes and calls `plan` for each
+outdated object. A "route" is an HTTPRoute or a GRPCRoute.
 
-Plans are connected by facts (see `inputs.py`): tuples that name an object, or a statement that one plan
-provides for others. The planner records which facts each plan depends on and which it provides. When a fact
-changes, only the plans that depend on it become outdated.
+Plans are connected by facts (see `inputs.py`). A fact is a tuple that names an object, or a statement that
+one plan provides for others, such as "this ReferenceGrant permits that reference". A plan reads through
+`PlanInputs`, which notes each fact that it looks up as a dependency. When a fact changes, only the plans that
+depend on it become outdated.
 """
 
 from collections import OrderedDict
@@ -128,11 +129,13 @@ class Planner:
             self.invalidate_dependents(fact)
             gateway = fact[1]
             if isinstance(gateway, ResourceRef):
-                # The fact is an `attachment_fact`, which the Gateway's status counts in attachedRoutes.
+                # The fact is ("attached", gateway, listener), which the Gateway's status counts in
+                # attachedRoutes. No other fact has a ResourceRef in that position.
                 self._enqueue_status(gateway)
 
     def _plan_class(self, ref: ResourceRef, resource: ParsedResource | None) -> None:
         self.classes.pop(ref, None)
+        # A GatewayClass of another controller has no plan, and so its Gateways get none either.
         plan = None if resource is None else plan_class(resource)
         if plan is not None:
             self.classes[ref] = plan
@@ -150,14 +153,15 @@ class Planner:
             if class_ref in self.classes:
                 plan = plan_gateway(resource, self.classes[class_ref], inputs, self._ports, self.gateways)
         if before and plan and before.age != plan.age:
-            # `age` is based on the creation time, so the Gateway was deleted and created again. The older
-            # Gateway wins a conflict over the nodes' ports, so other Gateways may win now.
+            # `age` has the creation time, so the Gateway was deleted and created again. The older Gateway
+            # wins a conflict over the nodes' ports, so others may win now. Withdrawing this one's facts about
+            # those ports makes their plans outdated.
             self._set_provided(ref, ())
         if (before and before.listeners) != (plan and plan.listeners):
             # The routes that refer to this Gateway depend on its listeners.
             self.invalidate_dependents(ref)
-        # `fronts` has the Gateway's listening ports as keys. `keep_only` frees what was allocated for its
-        # other ports, and returns whether there was any. If so, retry the Gateways that wait for a free port.
+        # The keys of `plan.fronts` are the Gateway's ports. `keep_only` frees the proxy ports of any that it
+        # no longer has, and returns whether it freed one. If so, retry the Gateways that wait for a free one.
         if self._ports.keep_only(ref, plan.fronts if plan else ()):
             self.invalidate_dependents(FREE_PORT_FACT)
         if plan is None:
@@ -183,4 +187,5 @@ class Planner:
             self.routes.pop(ref, None)
             return ()
         self.routes[ref] = plan
+        # The route provides an `attachment_fact` for each listener that has accepted it.
         return plan.attachments
