@@ -5,8 +5,9 @@ calls `open_embedded` unless it is configured with the latter. The backend wraps
 transport to the other masters, the optional etcd-compatible API, and scheduled backups.
 
 An open (insecure) cluster is one without TLS, authentication or encryption of Secrets. The "gate" is the
-master's access control, and holds its keys. "Hello" is the RPC with which one master asks another for its
-view of the cluster. A Supervisor runs named background tasks, and restarts those that crash.
+master's access control, and `gate.keys` is this master's copy of the cluster's cryptographic keys. "Hello" is
+the RPC with which one master asks another for its view of the cluster. A Supervisor runs named background
+tasks, and restarts those that crash.
 """
 
 import asyncio
@@ -185,7 +186,8 @@ class EmbeddedBackend:
         elif not await asyncio.to_thread(marker.exists):
             return
         await keys.wait_until(lambda: keys.is_secure)
-        # Each new snapshot needs a log entry of its own. `bump_revision` commits one without other effects.
+        # This takes new Raft snapshots until they have displaced all old snapshots and log files. Each needs
+        # a new log index, so it first calls `bump_revision`, which commits an entry without other effects.
         await self._member.snapshots.replace_files(self.gate.credential_cache.bump_revision)
         await asyncio.to_thread(marker.unlink)
         log.info("replaced the files that held Secrets in plain text")
@@ -223,7 +225,7 @@ class EmbeddedBackend:
         await first_of(self._member.failed(), self._own_member.watch_removal())
 
     def set_cold(self, cold: bool) -> None:
-        """Sets whether this master's caches are still being filled ("cold").
+        """Sets whether the informer caches of this master's control plane are still being filled ("cold").
 
         A cold member waits longer than the others to start an election.
         """

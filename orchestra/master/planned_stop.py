@@ -3,8 +3,9 @@
 One master at a time is elected to lead, which means to run the controllers. If a gracefully stopped master is
 the first to lead after its restart, all masters were down on purpose. Nodes may have been shut down
 meanwhile, with no master to report that to. So the controller that replicates volumes between nodes assumes
-that the pods of a node that has not reconnected were stopped gracefully, and have not crashed. `run.py`
-writes the marker, and the control plane queries it at the start of each term of leadership.
+that the pods of a node that has not reconnected were stopped gracefully, and have not crashed. It then waits
+for that node's latest data, rather than fail its volumes over to older replicas. `run.py` writes the marker,
+and the control plane queries it at the start of each term of leadership.
 """
 
 import contextlib
@@ -31,7 +32,8 @@ class PlannedStop:
         self._election = election
         # Whether this master was stopped gracefully, and no master is known to have led since.
         self._is_pending = self._path.exists()
-        # A marker that cannot be deleted is safe: at worst, a missing node's pods are not replaced elsewhere.
+        # A marker that cannot be deleted loses no data. At worst a later crash is taken for a graceful stop,
+        # so that a missing node's volumes do not fail over, and their pods cannot run elsewhere.
         with contextlib.suppress(OSError):
             self._path.unlink()
 

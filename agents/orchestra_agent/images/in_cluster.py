@@ -4,7 +4,8 @@ The masters run a built-in registry for the images of `orchestra push`; these im
 host. `ClusterImages` reports the node's images to the masters, shares the layers of that registry's images
 with other nodes (peers), and notices when a tag in that registry moves to another image.
 
-A *pushed folder* is an image of that registry that has no base image, and runs on the node's own files.
+A *pushed folder* is an image of that registry that has no base image. Its container gets /app from the image,
+and all other files, such as Python and the C library, from the node's own file system.
 
 The base class `NodeImages` provides `_layout` (the image store's folders), `_puller` (the child process that
 downloads images), `_pulls` (the pulls in progress), `_find` (the local record for an image name) and
@@ -134,8 +135,8 @@ class ClusterImages(NodeImages):
                     only_folders=False,
                 ) as job,
             ):
-                # The puller's first reply describes the image. The base NODE means that it runs on the node's
-                # own files. Leaving the block cancels the download.
+                # The puller's first reply describes the image. Its "base" is `labels.NODE` for a pushed
+                # folder. Leaving the block cancels the download.
                 return bool((await job.receive()).get("base") == labels.NODE)
         except (OSError, FormatError, ImageFailure) as error:
             # The pull will fail in the same way, and that error appears in the pod's status.

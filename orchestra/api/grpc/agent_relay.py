@@ -89,7 +89,7 @@ class _RelayedSession:
         If the agent could not reach the leader, the returned message tells it that its session is relayed.
         """
         message = agent.MasterMessage.FromString(encoded)
-        # A Welcome without this field only updates other settings, and leaves the intervals as they are.
+        # A Welcome without `heartbeat_interval_ms` updates other settings, and leaves the pings as they are.
         if message.welcome.heartbeat_interval_ms:
             # `origin()` is the connection on which the agent's call has arrived.
             self.context.origin().keepalive = keepalive_of(message.welcome.pace)

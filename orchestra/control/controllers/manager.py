@@ -82,7 +82,8 @@ class ControllerGroup:
         api_endpoints: provides the masters' addresses for the `kubernetes` Service.
         authority: the cluster's certificate authority.
         run_commands: makes agents run the commands that copy volumes between nodes.
-        why_unplaced: returns the scheduler's reason why some pods do not fit on a node, or "" if they fit.
+        why_unplaced: takes pods to place, a node, and the pods that are on it already. It returns the
+            scheduler's reason why the pods to place do not fit there, or "" if they fit.
 
     `api_endpoints`, `authority` and `run_commands` are None if no API is served. The controllers that need
     them are then left out.

@@ -113,7 +113,8 @@ class Field:
     plain: bool
     # Server-side apply: one manager owns the whole message or map, or each whole item of a keyed list.
     atomic: bool
-    # Server-side apply: the value of this key of a list's item, if the item leaves it out.
+    # Server-side apply: for a field that is one of its list's `map_keys`, the value to assume if an item
+    # leaves the field out, such as "TCP" for a port's protocol.
     key_default: str
 
     def holder(self, message: Any) -> Any:

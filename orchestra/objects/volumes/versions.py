@@ -1,4 +1,4 @@
-"""Version counters that show whether the store's PersistentVolume or a node's saved copy of it is newer.
+"""Version counters that show whether a PersistentVolume object is newer in the store or on a node's disk.
 
 When the cluster's store is restored from a backup, it goes back in time, and so do its resourceVersions. The
 volumes' data on the nodes does not. Each volume therefore counts its own changes in an annotation, and its
@@ -26,7 +26,8 @@ class Version(NamedTuple):
 
     # How often the volume's data was replaced, or moved to another node.
     generation: int
-    # Rises with each change of the volume's list of snapshots, or of its replica (a copy on another node).
+    # Rises with each `advance`, and is not reset by a new generation. A controller calls `advance` whenever
+    # it rewrites the volume's record of its snapshots and of its replica (its data on another node).
     serial: int
     # The capacity in bytes. A volume never shrinks, so a larger size is newer.
     size: int

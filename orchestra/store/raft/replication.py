@@ -77,7 +77,10 @@ def handle_append(state: RaftState, message: AppendRequest) -> None:
 
 
 def _accept(state: RaftState, message: AppendRequest, index: int) -> None:
-    """Acknowledges that this log matches the leader's up to `index`. It is sent once that is durable."""
+    """Queues the acknowledgement that this log matches the leader's up to `index`.
+
+    `output.py` holds the message back until the entries are on disk.
+    """
     state.received = max(state.received, index)
     state.outbox.append(AppendResponse(state.node, message.frm, state.term, index))
 
@@ -235,7 +238,7 @@ def _send_append(state: RaftState, node: int, progress: Progress, *, empty: bool
         # `snapshot_after_tick` delays the next attempt after a snapshot has failed.
         if progress.is_active and state.now_tick >= progress.snapshot_after_tick:
             progress.become_snapshot()
-            # The code that runs Raft reads this list, and provides a snapshot for each of these followers.
+            # `output.py` hands this list to the caller of `RaftCore`, which provides a snapshot for each.
             state.snapshots_wanted.append(node)
         return False
     entries = [] if empty else log.slice(progress.next, state.settings.append_bytes_max)

@@ -6,14 +6,17 @@ pod network of such an agent is *hidden* in a separate network namespace (`netns
 proxy's routes, provides the names for pods' /etc/hosts, and records Events that tell users the addresses.
 
 A *place* (`ProxyPort`) is a (port, protocol, host) to listen at, and a *route* is a place with its endpoints.
-A Service's *plan* (`addresses.py`) lists the places that are advertised to clients, those at which the proxy
-listens, and the ports that are *ceded* to other programs. The agent's *block* is the range 127.N.0.0/16 that
-it has reserved for Services. A *detour* replaces an unreachable pod address by the node port at the pod's
-node. Pods *sleep* while their workload is scaled to zero for being idle.
+A Service's *plan* (`addresses.py`) lists the places that are advertised to clients, and those at which the
+proxy listens. If the proxy cannot use a Service's own port, as when another program has it, that port is
+*ceded*, and a substitute port is chosen. A Service's *assignment* is what is saved across restarts: its
+address, its number of ports, and its ceded and substitute ports. The agent's *block* is the range
+127.N.0.0/16 that it has reserved for Services. A *detour* replaces an unreachable pod address by the node
+port at the pod's node. Pods *sleep* while their workload is scaled to zero for being idle.
 
 While the proxy listens on a port at any loopback address, no pod on the host's network can bind that port at
 0.0.0.0. So before such a pod starts, its agent *asks for* the port, and the proxy stops listening on it. A
-plan's `waits_for_pod` is true while a pod is about to listen on one of its ports.
+plan's `waits_for_pod` is true while one of its ports is left free for a pod that has not bound it. That is a
+pod for which the port was asked, or one on this machine that is an endpoint of the Service at that port.
 
 The proxy's `catalog` is the node's copy of all Services and EndpointSlices. `set_router` gives the proxy the
 function that computes a Service's routes, `reroute` marks one Service as changed, and `sync` applies changes.
@@ -105,7 +108,8 @@ class LoopbackServices:
             block_number = LOOPBACK_BLOCKS[zlib.crc32(seed) % len(LOOPBACK_BLOCKS)]
             assignments = {}
         if idle:
-            # Keep each Service's address, of which `low` is the last two bytes, and forget its chosen ports.
+            # Keep each Service's address, of which `low` is the last two bytes. Forget its ceded and
+            # substitute ports.
             assignments = {key: Assignment(each.low, each.port_count) for key, each in assignments.items()}
         self._block = LoopbackBlock(block_number)
         self._addresses = LoopbackAddresses(self._block.number, assignments)

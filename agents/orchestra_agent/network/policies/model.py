@@ -4,7 +4,8 @@
 I/O. `table.py` explains the sets. The terms are:
 
 - A pod's *number* is the offset of its address in the node's pod CIDR, and determines its network device.
-- A *class* is a numbered set of remote addresses that all rules treat alike (`classes.py`).
+- A *class* is a numbered set of remote addresses that all rules treat alike (`classes.py`). An address is in
+  up to three: one for its groups, one for the ipBlocks that cover it, and the class of all addresses.
 - A *row* has the ports that a pod allows to each class in one direction. A *cell* is one entry of a row.
 - A *profile* computes a row, and is shared by pods with the same policies and named ports (`profiles.py`).
 - A *group* is the pods that the control plane has resolved from a selector in a rule.
@@ -13,7 +14,7 @@ I/O. `table.py` explains the sets. The terms are:
 
 A `SetChange` adds elements to a named nftables set or map, or deletes them. An `Element` is a key, the type
 of the netlink attribute that follows the key (NOTHING in a set, VALUE in a map), and that attribute. The
-functions `table.*_key` encode a number or a device name as bytes for it.
+functions `table.*_key` encode a number or a device name as the bytes of a key or of a value.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -27,7 +28,7 @@ from orchestra_agent.network.policies.classes import AddressClass, AddressClasse
 from orchestra_agent.network.policies.profiles import AccessProfile, Row
 from orchestra_agent.network.policies.table import NOTHING, VALUE, Element, SetChange
 
-# A set of ports is numbered from a 16-bit index, of which only 65,534 values are available.
+# The numbers for sets of ports come from a 16-bit counter (`_next_numbers`), which has only 65,534 values.
 _PORT_SETS_MAX: Final = 60_000
 # This many profiles are kept after their last pod has gone, because the next pod often needs the same one.
 _SPARE_PROFILES: Final = 8
@@ -45,7 +46,8 @@ class DesiredTableState(NamedTuple):
     pods: Mapping[int, PodPolicies]
     # For each changed address, the groups of pods that it now belongs to. A new table needs all addresses.
     peers: Mapping[str, AddressClass]
-    # The ipBlocks of each rule as text, mapped to the namespace of a policy that has them.
+    # The ipBlocks of each rule as text, mapped to the namespace of a policy that has them. If too many blocks
+    # overlap, those of the namespace with the most entries here are refused.
     ranges: Mapping[str, str]
     # Differs from the previous state's version whenever a policy has changed.
     version: int
@@ -66,7 +68,8 @@ class PolicyTableModel:
         self._rows: dict[_PodDirection, Row] = {}
         # The number of each set of ports that some profile has. These are the sets in the kernel.
         self._numbers: dict[Ports, int] = {ALL_TRAFFIC: table.ALL_PORTS}
-        # `ports_number` turns an index into a number that reads the same in both byte orders.
+        # `ports_number` turns a count into a 32-bit number that reads the same in both byte orders, because
+        # versions of nft differ in the byte order with which they look it up.
         self._next_numbers = map(table.ports_number, cycle(range(1, 0xFFFF)))
         # By pod number, a message that names the limit which the pod's policies exceed. Such a pod is allowed
         # nothing in the direction that exceeds it.

@@ -73,7 +73,8 @@ class NodeRoutes:
         self._on_change = on_change
         # The result of the last sync.
         self.state = RoutingState()
-        # Whether this node serves the machine's own connections to cluster IPs (see host_route_owner.py).
+        # Several nodes may share a machine. This is true on the one whose nftables rules serve the machine's
+        # own connections to cluster IPs. It gets the preferred routes to the Service CIDRs.
         self._serves_host = False
         # Whether this agent has turned checksum offload off on the tunnel, for the sake of rootless nodes.
         self._is_offload_disabled = False

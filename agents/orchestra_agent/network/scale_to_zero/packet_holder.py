@@ -9,7 +9,8 @@ have an endpoint that listens, the packet traverses them again and is forwarded 
 passes through the agent. If the agent dies, a held packet is lost and the client retransmits it.
 
 `loader.py` creates the holder, and `KernelServices`, which writes the rules, calls `attach`, `release` and
-`detach`. `KernelServices.is_current` is true while the kernel has those rules, unchanged by other programs.
+`detach`. `KernelServices.is_current` is true if it has written its nftables tables, and no other program has
+changed them since.
 
 A `Ruleset` is the agent's model of the rules. A *frontend* is an IP address, protocol and port that clients
 connect to. Its *owner* is the namespace and name of its Service. Its *target* has the endpoints, and a `rank`

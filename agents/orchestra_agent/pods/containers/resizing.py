@@ -5,7 +5,8 @@ the manifest (the Pod object) changes or a container starts or ends, and `before
 run (each start of a container). The decisions are in `pod_model/lifecycle/resize.py`. A container's resources
 are first desired (in the manifest), then allocated (granted by the node), and finally applied (in force in
 its cgroup). `with_amounts` returns the pod with its allocated or its applied requests and limits. A
-container's `plan` has its settings, such as its name.
+container's `plan` has its settings, such as its name. The limits of a cgroup (`ResourceLimits`) include the
+CPU request, which determines its share of CPU time.
 
 The kernel dictates the order of the changes. With cgroup v1 it refuses a pod's CPU quota that is below that
 of one of its containers. So the pod's limits are raised first, then the limits of the running containers
@@ -129,6 +130,7 @@ class PodResizer:
             return
         resize.allocate(state, pod)
         state.resize_condition = None
+        # This becomes the observedGeneration of the pod's condition PodResizeInProgress.
         state.resize_generation = pod.metadata.generation
         state.resize_error = ""
         self.requests = pod_amounts(pod.spec)
@@ -220,6 +222,7 @@ class PodResizer:
         except RuntimeFailure as error:
             if error.errno != errno.EBUSY:
                 raise RuntimeFailure(f"cannot set the {subject} limits: {error}") from None
+            # EBUSY means that more memory is in use than the new limit allows.
             usage = (await runtime.stats(uid)).get(cgroup)
             used = 0 if usage is None else usage.memory_bytes
             raise RuntimeFailure(resize.memory_in_use_message(subject, limits.memory, used)) from None

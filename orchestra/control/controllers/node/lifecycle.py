@@ -138,7 +138,7 @@ class NodeLifecycleReconciler:
         return requeue_at(plan.requeue_at_ns, self._clock.monotonic_ns())
 
     async def _cut_off_lost_nodes(self) -> None:
-        """If many nodes are lost, cuts all of them off before any is written.
+        """If many nodes are lost, cuts all of them off before the condition or taints of any are written.
 
         Each Service then drops the pods of all these nodes together.
         """
@@ -180,8 +180,8 @@ class NodeLifecycleReconciler:
             pods=self._pods.by_index(BY_NODE, key) if lifecycle.needs_pods(node, state) else (),
             eviction_grace_ns=self._settings.node_eviction_grace_ms * NS_PER_MS,
             disruption=self._health.disruption,
-            # A pod can be annotated as one that must never run twice at once. An agent that has lost its
-            # connection kills such pods after the lease's duration, so they are evicted only after that.
+            # A pod can be annotated as one that must never run twice at once. An agent kills such pods once
+            # it has reached no master for `lease_ns`, so they are evicted only after that.
             lease_ns=self._context.lease_ns,
             lost_at_ns=at_ns or 0,
             awaited_until_ns=at_ns if state not in (AgentState.CONNECTED, AgentState.LOST) else None,

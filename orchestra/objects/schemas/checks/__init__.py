@@ -41,7 +41,8 @@ def check_schemas(errors: FieldErrors, versions: Iterable[Version], stored: Iter
     """
     budget = ValidationBudget(STEPS_MAX)
     accepted = set(map(_check_key, stored))
-    # Keeps the nodes alive, so that later versions share them and their compiled rules.
+    # `compile_node` caches nodes by weak references. This list keeps them alive, so that later versions share
+    # them and their compiled rules.
     roots: list[SchemaNode] = []
     for path, version in with_paths("spec.versions", versions):
         schema_path = f"{path}.schema.openAPIV3Schema"

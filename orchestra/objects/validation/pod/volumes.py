@@ -44,8 +44,8 @@ def validate_volumes(errors: FieldErrors, spec: core.PodSpec, path: str) -> dict
     types: dict[str, str] = {}
     for index, volume in enumerate(spec.volumes):
         item_path = f"{path}.volumes[{index}]"
-        # Orchestra 0.4.0 ran a pod with an invalid volume as long as no container mounted it. So that such
-        # pods keep working, `validate_source` makes the errors that 0.4.0 did not report lenient for them.
+        # Orchestra 0.4.0 ran a pod with an invalid volume as long as no container mounted it. To keep such
+        # pods working, the errors that 0.4.0 did not report are lenient for a volume that is not mounted.
         ran_in_0_4 = volume.name not in mounted
         if errors.check_required(f"{item_path}.name", volume.name, names.dns_label) and volume.name in types:
             errors.duplicate(f"{item_path}.name", volume.name)

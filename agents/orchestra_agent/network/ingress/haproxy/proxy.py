@@ -6,9 +6,10 @@ has HAProxy validate the certificates and the snippets, which are the configurat
 from users. It then updates the running HAProxy through its runtime API, or reloads it. In both cases it
 writes the files from which HAProxy would start again.
 
-The "state" (`ProxyState`) models what those files and the running HAProxy contain. A "backend key" identifies
-one of HAProxy's backends in a plan. `ProxyState.slots` maps it to the backend that serves it in the running
-configuration. A `Pem` is a certificate with its key, and a `Version` is HAProxy's major and minor version.
+The "state" (`ProxyState`) models what those files and the running HAProxy contain. A plan identifies each
+backend by its "backend key", a hash of its settings. `ProxyState.slots` maps that key to a `backend` section
+of the running configuration. The section's `name` is the key, unless a spare section was taken for it. A
+`Pem` is a certificate with its private key, and a `Version` is HAProxy's major and minor version.
 
 "Scale to zero" means that a Service's workload is scaled to zero replicas while it gets no requests.
 HAProxy's request counters show whether such a Service is in use.
@@ -69,8 +70,8 @@ class HAProxyController:
         self._accepted: set[str] = set()
         # The ones that it has rejected, each with HAProxy's reason.
         self._rejected: dict[str, str] = {}
-        # By backend key: the port of each backend whose Service can scale to zero, including backends that
-        # have lost their routes.
+        # By backend key: the (namespace, Service, port) of each backend whose Service can scale to zero,
+        # including backends that have lost their routes.
         self._scale_to_zero_ports: dict[str, ServicePort] = {}
 
     def command(self) -> list[str]:
@@ -140,8 +141,8 @@ class HAProxyController:
         slots = self._state.slots if self._state else {}
         names = {slots[key].name: port for key, port in self._scale_to_zero_ports.items() if key in slots}
         counted = await self._runtime_api.requests()
-        # A reload between the two queries makes the counts wrong. That is harmless, because the caller treats
-        # every Service as in use when the number of reloads has changed.
+        # A reload between `requests` and `old_workers` makes the counts wrong. That is harmless, because the
+        # caller treats every Service as in use when the number of reloads has changed.
         reloads, old_worker_endpoints = await self._runtime_api.old_workers()
         requests: dict[ServicePort, tuple[int, int]] = {}
         for name, port in names.items():
