@@ -52,8 +52,8 @@ async def _push(session: Session) -> int:
     async with open_registry_access(session, session.warn) as registries:
         if is_folder or (source.is_file() and (source.suffix == ".whl" or is_program(source))):
             recipe = await registries.recipe(source, parse_platforms(session.options.platform))
-            # `targets` are the kinds of nodes that the image is built for, and `warnings` are about the nodes
-            # that cannot run it.
+            # `targets` are the kinds of nodes that the image is built for: each is a platform, with versions
+            # of Python and of the C library. `warnings` are about the nodes that cannot run the image.
             image, command, targets, base_description, warnings = await build_and_check(
                 recipe, registries.workspace
             )

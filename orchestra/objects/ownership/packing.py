@@ -10,8 +10,9 @@ A *piece* is one serialized ManagedFieldsEntry without its time, compressed with
 dictionary in `compression_dictionary`. Objects that were created from one template have equal pieces, so
 caches avoid nearly all compression and decompression.
 
-In parsed form, the entries are `Entries`: a dictionary from an `Owner` (a field manager, and how it has
-written) to a `ManagedEntry` (its fields). An entry that comes unchanged from a pack still has its `piece`.
+In parsed form, the entries are `Entries`: a dictionary from an `Owner` (field manager, operation, subresource
+and, for an Update, API version) to a `ManagedEntry` (the owner's fields). An entry that comes unchanged from
+a pack still has its `piece`.
 
 The pack is the last thing in the serialized ObjectMeta, which otherwise never ends with MARK. So the store
 can find the pack and expand it for a client without decoding the object.

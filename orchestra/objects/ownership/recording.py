@@ -4,7 +4,8 @@ The terms are:
 
 - entries: the parsed metadata.managedFields, a map from each owner (manager and operation) to its fields;
 - pack: the compressed bytes in which the store keeps the entries (see `packing`);
-- scope: the field manager, API version (`form`), subresource and Unix time (`seconds`) of a write;
+- scope: the field manager, form, subresource and Unix time (`seconds`) of a write;
+- form: an object that describes a kind in one API version, and converts from and to the stored version;
 - internal write: a write by Orchestra's own controllers or agents (the nodes' daemons, like the kubelet). Its
   scope has no manager;
 - live: the currently stored object, or its pack.

@@ -124,7 +124,7 @@ class CronJobStrategy(Strategy[batch.CronJob]):
         ]
 
     def describe(self, out: Description, obj: batch.CronJob, related: Sequence[ApiObject]) -> None:
-        """Writes the text of the `describe` command. A CronJob asks for no `related` objects."""
+        """Writes the text of the `describe` command. It shows no other objects, and so ignores `related`."""
         from orchestra.objects.printers.containers import describe_template
 
         spec = obj.spec

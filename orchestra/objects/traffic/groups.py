@@ -70,8 +70,8 @@ class _Group:
     def members_at(self, address: str, endpoint: TrafficEndpoint) -> list[bytes]:
         """Returns the serialized members for one address of an endpoint that the group selects."""
         # If the policy uses named ports, `names` has them as (protocol, port name), and a member is an
-        # address with a port number. Any `spans` then limit the members to these sorted (first, last) ranges
-        # of addresses.
+        # address with a port number. If the group stands for a rule's ipBlocks, `spans` then limits the
+        # members to those: it has sorted (first, last) ranges of addresses, as integers.
         names = self.definition.names
         spans = self.definition.spans
         if not names:
@@ -104,6 +104,8 @@ class GroupTracker:
         self._claimants: dict[str, dict[Hashable, TrafficEndpoint]] = {}
         # The labels of each namespace.
         self._namespaces: dict[str, Mapping[str, str]] = {}
+        # The indexes take a namespace with each entry. A Namespace is in none, so this index and
+        # `_by_namespace_selector` always get ALL_NAMESPACES.
         self._namespaces_by_labels = LabelIndex[str]()
         self._groups: dict[str, _Group] = {}
         # Each group is in this index once for each of its `namespaces`.

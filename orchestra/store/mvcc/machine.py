@@ -136,7 +136,7 @@ class KvStateMachine:
         return self._range(request, self.revision)
 
     def read_txn(self, txn: Txn) -> TxnResult:
-        """Executes a transaction without writes. Raises: Compacted, FutureRevision."""
+        """Executes a transaction that contains no writes. Raises: Compacted, FutureRevision."""
         return self._execute(txn, iter(self._choose_branches(txn)), self.revision)
 
     def events_since(

@@ -68,7 +68,7 @@ def unsupported_pod_failure(
     if missing:
         why = "has no namespaces" if isolation == "host" else "runs as an ordinary user"
         return "NodeIsolation", f"this node's agent {why}: it cannot provide {missing}"
-    # A pod is confined if its namespace enforces a Pod Security level.
+    # A pod is confined if its Kubernetes namespace enforces a Pod Security level.
     if is_confined(pod) and not own_network and not pod.spec.hostNetwork:
         return "NodeIsolation", "this node has no pod network, and Pod Security forbids sharing the node's"
     for sysctl in pod.spec.securityContext.sysctls:

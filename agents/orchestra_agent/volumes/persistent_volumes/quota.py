@@ -103,7 +103,8 @@ def _unused_project(fd: int, start: int) -> int:
             # XFS answers ENOENT for a project that it has never seen.
             return project
         if not files:
-            # Clear the limit of a deleted volume that had this id, or it could reject the existing files.
+            # A deleted volume may have left a limit on this id. Clear it, since the files that are about to
+            # get the id may exceed it.
             _quotactl(fd, _SET_QUOTA, project, _QUOTA.pack(0, 0, 0, 0, 0, 0, 0, 0, _BLOCK_LIMITS))
             return project
     raise VolumeFailure("the file system has no unused project for a quota")

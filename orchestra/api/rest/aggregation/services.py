@@ -127,8 +127,8 @@ class Aggregator:
     ) -> HttpResponse | None:
         """Proxies an authorized request to the server of an APIService. Raises: ApiError.
 
-        If that is the metrics server and it cannot be reached, `local_handler` answers instead, unless the
-        response has already begun. Otherwise the result is None, because the proxy has sent the response.
+        Returns None once the proxy has sent the response. If the server is the metrics server and cannot be
+        reached, and no response has begun, it returns the response of `local_handler` instead.
         """
         if not is_available(service):
             raise Unavailable(f"service unavailable: {why_unavailable(service)}")
@@ -147,7 +147,8 @@ class Aggregator:
     ) -> Mapping[str, ApiServiceDocuments]:
         """Returns the documents of the available aggregated APIs, given all APIServices by name.
 
-        It starts fetching for new or changed APIServices, and stops fetching for all that are outdated.
+        It starts fetching for new or changed APIServices. It stops the fetching for the previous version of a
+        changed one, and for those that are deleted, unavailable or no longer aggregated.
         """
         before = self._documents
         self._documents = {}

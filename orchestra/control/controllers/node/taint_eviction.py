@@ -39,7 +39,7 @@ from orchestra.objects.times import time_from_ns
 from orchestra.pb import core
 from orchestra.store.events import Recorder
 
-# How often to check again a pod that is kept because its own admission webhook would block its replacement.
+# How often to check again a pod that is kept because the webhook that it serves would block its replacement.
 _WEBHOOK_POD_RECHECK_NS = 2 * NS_PER_SECOND
 _EVICTION_REASON = "TaintManagerEviction"
 

@@ -1,4 +1,4 @@
-"""Applies access control to each gRPC call and each HTTP request of a master.
+"""Applies access control to each gRPC call and each HTTP request of a master (a control plane server).
 
 `PortGuard` wraps the methods of a gRPC server, and `WebContext` presents an HTTP request as a call. Both use
 `run_guarded`, which authenticates the caller, applies its limits and API Priority and Fairness, authorizes
@@ -166,8 +166,8 @@ async def run_guarded(
         CALLER.set(call)
         if caller.is_exempt:
             # A superuser that does not impersonate, and whose credential never expires, skips authorization
-            # and all limits. Flow control only notes the call, so that it does not treat another caller's
-            # flow as the only active one.
+            # and all limits. Flow control only notes the call: it gives a flow more of the event loop's time
+            # while that flow is the only active one, and this call needs time too.
             for attributes in access_rule(request):
                 call.audit_allowed(attributes)
             gate.flows.pacing.note_exempt(time.monotonic())
@@ -254,7 +254,7 @@ class _GuardedCall(Caller):
 
     @property
     def credential(self) -> str:
-        """The ID of the stored credential that authenticated `user`, or "" if there is none."""
+        """The ID of the `Credential` record in the store that authenticated `user`, or "" if none did."""
         return "" if self._caller.impersonation_rights else self._caller.identity.credential
 
     @property
@@ -304,7 +304,8 @@ class _GuardedCall(Caller):
 
     async def _check(self, user: User, attributes: Attributes) -> None:
         if not await self._gate.allows(user, attributes):
-            # The denial replaces the call's usual audit record, unless the caller has had too many denials.
+            # The denial replaces the call's usual audit record. Beyond the caller's rate limit in
+            # `gate.denials`, neither is written, so that a flood of denials cannot displace older records.
             self.audited = None
             with contextlib.suppress(TooManyRequests):
                 self._gate.denials.count_request(User(self._caller.identity.user.name), time.monotonic())
@@ -360,7 +361,10 @@ class _GuardedCall(Caller):
 
     @property
     def depends_on_objects(self) -> bool:
-        """Whether a change to a role or a pod, or the passing of time, can end this stream."""
+        """Whether a change to a role or a pod, or the passing of time, can end this stream.
+
+        A role may have granted one of its rights. Its token may be bound to a pod, and may expire.
+        """
         # An agent's session is the stream that connects it to a master, possibly relayed by another master.
         # It needs only the right CONNECT_AGENT, which comes with the node's own credential. `user.node` is
         # the node's name if the user is an agent, and otherwise "".
@@ -388,8 +392,8 @@ class _GuardedCall(Caller):
         usage = self._gate.usage
         user = self._caller.identity.user
         if user.node and self.depends_on_objects:
-            # A node's higher limit is for the streams of its pods. Its watches count under another name,
-            # which has an ordinary user's limit.
+            # A node may open more streams than other users, since it needs one for each log and exec of its
+            # pods. Its watches count under another name, which has an ordinary user's limit.
             user = User(f"{user.name} (watches)")
         usage.open_stream(user)
         return lambda: usage.close_stream(user)

@@ -1,12 +1,13 @@
 """Implements the key-value `Store` protocol as a client of an external etcd cluster.
 
-A master uses it instead of the built-in Raft store when it is given an etcd://HOST:PORT address.
-`connection.py` handles retries and failover between etcd's members, and `watch.py` serves the watches from
-one shared etcd watch of all keys, a `ChangeStream`.
+A master (a control plane server) uses it instead of the built-in Raft store when it is given an
+etcd://HOST:PORT address. `connection.py` handles retries and failover between etcd's members, and `watch.py`
+serves the watches from one shared etcd watch of all keys, a `ChangeStream`.
 
-`connection.call` passes its function an `endpoint`, which is one etcd member. `repeatable` says that the call
-is idempotent, and `request` serves only for error messages. The gRPC metadata from `endpoint.login` has the
-authentication token. `metadata_requiring_leader` also makes a call fail if the member has no Raft leader.
+`connection.call` passes its function an `endpoint`, which is one etcd member. Its argument `repeatable` says
+that the call is idempotent, and its argument `request` serves only for error messages. The gRPC metadata from
+`endpoint.login` has the authentication token. `metadata_requiring_leader` also makes a call fail if the
+member has no Raft leader.
 """
 
 import asyncio
@@ -148,6 +149,7 @@ class EtcdStore:
             )
         if header.revision > self._revision:
             self._revision = header.revision
+            # This wakes the task that checks whether the ChangeStream has stalled.
             self._watches.notify_newer_revision()
 
     def _open_stream(self, start_revision: int) -> ChangeStream:

@@ -7,7 +7,7 @@ the agent.
 
 Every container has a cgroup in the hierarchies that enforce limits and count usage. In the others, such as
 cpuset and name=systemd, it stays in the agent's cgroup, which saves time at each start. A container gets
-"extra" cgroups in those only if it could write there, or if it must not see the node's cgroups.
+"extra" cgroups in those only if it could write there, or if it must not see the agent's cgroup.
 
 The "node's cgroup" is the parent of all pods' cgroups. A container's `group` is the name of its cgroup below
 that one: POD/CONTAINER. A container is "confined" if its Kubernetes namespace enforces a level of Pod
@@ -174,7 +174,7 @@ def _may_manage(security: SecuritySettings) -> bool:
 def may_share_groups(security: SecuritySettings) -> bool:
     """Whether a container may share its cgroup in the v1 devices controller with other containers.
 
-    It may if it needs cgroups of its own only for limits and usage.
+    It may if it gets no extra cgroups: it can neither write to its cgroups nor is confined.
     """
     return not _may_manage(security) and not security["confined"]
 

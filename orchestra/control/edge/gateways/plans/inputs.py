@@ -49,7 +49,7 @@ class ResourceRef(NamedTuple):
 
 
 class ParsedResource(NamedTuple):
-    """One version of an object of the Gateway API, with its spec parsed from JSON."""
+    """An object of the Gateway API at one resourceVersion, with its spec parsed from JSON."""
 
     ref: ResourceRef
     metadata: meta.ObjectMeta
@@ -179,7 +179,7 @@ class PlanInputs:
     def check_grant(self, source: ResourceRef, target: ResourceRef) -> None:
         """Raises UnresolvedReference unless `source` may refer to `target`, which is in the core group."""
         grant = (REFERENCE_GRANT, source.kind, source.namespace, target.kind, target.namespace)
-        # A grant without a name is for all objects of the kind.
+        # An entry of a ReferenceGrant's `to` that has no name is for all objects of the kind.
         if source.namespace != target.namespace and not (
             self.providers_of((*grant, "")) or self.providers_of((*grant, target.name))
         ):

@@ -40,7 +40,7 @@ class ObservedGateway(NamedTuple):
 class ProgrammedStatus(NamedTuple):
     """The part of a Gateway's status that depends on the nodes."""
 
-    # The entries of status.addresses, the most useful first.
+    # The entries of status.addresses: first the addresses of nodes, and then those of the Service.
     addresses: list[Json]
     programmed: ConditionValue
     # The condition Programmed of each listener, by its name.
@@ -129,6 +129,7 @@ def _listener_programmed(plan: GatewayPlan, listener: Listener, observed: Observ
     for name in (each.certificate.name for each in listener.certificates):
         if why := observed.refusal_reason(name):
             return ConditionValue(False, "Invalid", f"The proxy has refused the certificate {name}: {why}")
+    # `listener.fronts` has the names of the fronts that serve the listener's routes.
     serving = [observed.front_statuses[front] for front in listener.fronts]
     if not any(each.nodes for each in serving):
         return ConditionValue(

@@ -33,9 +33,10 @@ log = get_logger("admission")
 # The limit of concurrent calls of one webhook; further calls wait. The transport's limit for a server is
 # higher, so that other webhooks on the same server can still be called.
 CONCURRENT_CALLS_MAX: Final = 96
-# Larger requests are spread over several event loop iterations, because many webhooks may be called at once.
+# Reviews with larger objects are encoded one at a time, with pauses, because many webhooks may be called at
+# once and the encoding blocks the event loop.
 _LARGE_REVIEW_BYTES: Final = 256 << 10
-# A call ends this long before its caller's deadline, so that the caller learns which webhook was slow.
+# A call ends this long before the deadline of the write's author, who then learns which webhook was slow.
 _MARGIN_SECONDS: Final = 0.25
 # A JSON patch may have 10,000 operations. Each counts as four JSON values: its object, op, path and value.
 _PATCH_VALUES: Final = 50_000
@@ -68,7 +69,7 @@ class WebhookCaller:
 
     def __init__(self, remote: ExtensionClient, rng: random.Random) -> None:
         self.records: dict[HookKey, WebhookState] = {}
-        # Makes tasks encode their large requests one at a time, with a pause before each.
+        # Makes tasks encode their large reviews one at a time, with a pause before each.
         self._pacer = LongStepPacer()
         # The client that sends HTTP requests to the webhooks' servers.
         self._remote = remote
@@ -108,15 +109,16 @@ class WebhookCaller:
                 if state.failure is None:
                     log.warning("a webhook fails", webhook=hook.name, of=hook.configuration, why=error)
                 state.failure = failure
-            # `fails_open` means the failurePolicy Ignore. But a timeout caused by the caller's deadline is
-            # not ignored, or a caller could bypass the webhook by setting a short deadline.
+            # `fails_open` means the failurePolicy Ignore. But a timeout caused by the author's deadline is
+            # not ignored, or an author could bypass the webhook by setting a short deadline.
             may_pass = hook.fails_open and not (is_cut_short and why is FailureCause.TIMEOUT)
-            # A node's write that the webhook's own pod needs must pass, or the webhook could never recover.
-            # `snapshot` has the configurations that review this request, and caches an index of their
-            # webhooks.
+            # A node's write of a pod's status, or its request for a service account token, must pass in the
+            # namespace of any webhook's Service, or that webhook's pod could never become ready again.
+            # `snapshot` has the configurations that review this request, and caches their `WebhookIndex`.
             is_needed = attributes.snapshot.memoized(WebhookIndex).is_needed_by_webhook_pod(attributes)
             # Only the registration of a node has a time budget for webhooks. It ignores failures whatever the
-            # failurePolicy, because the webhook's pod may be on that node, and unreachable until then.
+            # failurePolicy, because the webhook's pod may be on that node, and unreachable until the node is
+            # registered.
             if not (may_pass or is_needed) and attributes.author.webhook_budget_seconds is None:
                 raise _call_failed_error(hook, failure) from None
             outcome = "ignored"
