@@ -42,7 +42,8 @@ class NodeReporter:
 
     def __init__(self, parts: ReporterDependencies) -> None:
         self._parts = parts
-        # Whether the agent is shutting down. Pods that stop only for that reason are not reported.
+        # Whether the agent is shutting down. `report` and `record` then send nothing, since pods may be
+        # stopping only for that reason.
         self.is_stopping = False
 
     @property
@@ -75,7 +76,7 @@ class NodeReporter:
             self._parts.session.outbox.record(self._parts.events.event(about, event))
 
     def record_port(self, service: core.Service, port: int, why: str) -> None:
-        """Sends an Event on why the node cannot serve a node port, or with "" that it can again."""
+        """Sends an Event on why the node cannot serve a node port. An empty `why` means that it can again."""
         parts = self._parts
         event = port_event(parts.settings.name, port, why)
         parts.session.outbox.record(parts.events.event(service, event))

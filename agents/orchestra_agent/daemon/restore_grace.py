@@ -1,8 +1,9 @@
 """Keeps Services available during a grace period after the cluster's store was restored from a backup.
 
 A restored store lists pods that ended long ago, and lacks the pods that serve now. Applying it at once would
-interrupt every Service. So the node keeps a Service's old EndpointSlices until the master sends a ready
-endpoint for it, and the pods behind the old slices keep running. `updates.py` calls this module.
+interrupt every Service. So the node keeps a Service's "old" EndpointSlices, those that it had before the
+restore, until the master sends a ready endpoint for it. The pods behind the old slices keep running.
+`updates.py` calls this module.
 
 The "catalog" is the node's cache of Services and EndpointSlices. A `ServiceKey` is a namespace and a name,
 here of a slice as well as of a Service.
@@ -64,7 +65,10 @@ class RestoreGracePeriod:
         return asyncio.get_running_loop().time() - self._restored_at
 
     def begin(self, age_seconds: float) -> None:
-        """Starts the grace period. The master announces a restore before it lists pods and Services."""
+        """Starts the grace period for a restore that happened `age_seconds` ago.
+
+        The master announces a restore before it lists pods and Services.
+        """
         self._restored_at = asyncio.get_running_loop().time() - age_seconds
         self._has_begun.set()
         for key in self._services.service_keys():
@@ -78,7 +82,7 @@ class RestoreGracePeriod:
                 self._withheld[key] = {}
 
     def kept_slices(self) -> set[ServiceKey]:
-        """Returns the keys of the old slices, which the catalog keeps even if they are not listed."""
+        """Returns the keys of the old slices, which the catalog keeps even if the master omits them."""
         return {
             _slice_key(endpoint_slice)
             for key in self._withheld
@@ -118,11 +122,12 @@ class RestoreGracePeriod:
         """Returns whether a pod that the master does not list may keep running, and if so records it."""
         uid = pod.metadata.uid
         spec = pod.spec
-        # The pods of the backup may need the same host ports. Those of regular containers and sidecars count.
+        # A pod with host ports must stop, because the pods of the backup may need the same ports.
+        # `long_running_ports` are the ports of regular containers and sidecars.
         has_host_ports = spec.hostNetwork or any(port.hostPort for port in long_running_ports(spec))
-        # A pod must not run twice if it has claims, or if the annotation orchestra.dev/at-most-one is in
-        # effect for it (`is_fenced`). Such a pod may stay only if its data is on this node, because its
-        # replacement can then start on no other node.
+        # A pod must not run twice if it has PersistentVolumeClaims, or if the annotation
+        # orchestra.dev/at-most-one is in effect for it (`is_fenced`). Such a pod may stay only if its data is
+        # on this node, because its replacement can then start on no other node.
         # `used_by` names the PersistentVolumes that a pod may have open, and `last_known` has those that are
         # or were stored on this node.
         has_local_data = bool(self._volumes.used_by(uid) & self._volumes.last_known.keys())

@@ -113,7 +113,8 @@ class RegistryAccess:
 
         $ORCHESTRA_BUILDER applies to all folders, so a builder named there is ignored for a folder without a
         Dockerfile, and with flags that ask for a build without one: --base (the image to build on), --python
-        (the Python version to build for), --include (ignored files to add), or a command after `--`.
+        (the Python version to build for), --include (files such as .env that a build normally leaves out), or
+        a command after `--`.
 
         BUILDER is the flag --builder. Its value NO_BUILDER means that a Dockerfile is ignored.
         """
@@ -189,6 +190,7 @@ class RegistryAccess:
                     raise
                 errors.append(str(error))
         # The places to try are the mirrors in the file of --registries, and then the image's own registry.
+        # A place has a host, the image's repository there, and `endpoints`, which say how to connect to it.
         for each in load_registries(registries_file(self.session)).places(name.qualified()):
             # These come from Docker's credential helpers and config.json. The place's configured login is
             # tried before them.

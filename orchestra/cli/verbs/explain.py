@@ -2,9 +2,11 @@
 
 A built-in kind needs no server. Its fields come from a `Schema`, which describes a protobuf message, and in
 which a field's "shape" is its type. A custom kind is explained from the JSON schema in its
-CustomResourceDefinition, which is fetched from the server. "Served" describes a kind as the server offers it:
-with its names, version and schema. A kind's `message` is its protobuf class, and its `resource` is its plural
-name with its API group. `field_doc` returns a field's description. With None as the kind, it uses only the
+CustomResourceDefinition, which is fetched from the server. `served` is the server's description of a custom
+kind: its names, its version and, on request, its schema.
+
+A kind's `message` is its protobuf class, and its `resource` is its plural name with its API group.
+`field_doc(kind, message, field)` returns a field's description. With None as the kind, it uses only the
 descriptions that all kinds share, and the message "" stands for any whole object.
 """
 

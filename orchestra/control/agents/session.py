@@ -51,7 +51,8 @@ class AgentSession:
         self.instance = register.instance
         # Identifies the agent's data directory and the machine's boot, which a restarted agent keeps.
         self.data_directory_id = data_directory_id(register)
-        # Whether the node's spawner calls the master when the agent dies (see `health/crash_detection.py`).
+        # Whether the node's spawner, when the agent dies, tells the master by gRPC that the pods keep running
+        # (see `health/crash_detection.py`).
         self.attended = register.attended
         # The next five flags say which features the agent supports; older releases lack some of them.
         # Commands to list, pull and remove images.
@@ -60,7 +61,8 @@ class AgentSession:
         self.follows_loads = register.follows_loads
         # Requests for the node's own log files.
         self.serves_node_logs = register.serves_node_logs
-        # NodeResources, which lists extended resources and the folders of StorageClasses.
+        # NodeResources, which lists extended resources and the directories in which StorageClasses create
+        # volumes.
         self.follows_resources = register.HasField("disk_free_bytes")
         # The longer heartbeat and ping intervals of large clusters.
         self.follows_pace = register.follows_pace
@@ -104,7 +106,7 @@ class AgentSession:
         # The last explanation that the agent was sent of why its node has no pod CIDRs.
         self.why_no_cidrs = ""
         # From the agent's Goodbye: within how many seconds the restarted agent will connect (None if no
-        # restart was announced), and whether the spawner will call the master in the meantime.
+        # restart was announced), and whether the spawner will confirm meanwhile that the pods keep running.
         self.restarting_seconds: int | None = None
         self.spawner_calls = False
         # Other agent processes that were refused because this session has their node's name: the monotonic

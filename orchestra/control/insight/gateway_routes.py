@@ -140,7 +140,8 @@ class GatewayRoutes:
         for name in sorted(name for name, route in routes.items() if route.paths.keys() & services):
             path = min(path for service, path in routes[name].paths.items() if service in services)
             for listener in self._listeners_of(routes[name]):
-                # The host name that matches what both the listener's and the route's match, or None.
+                # `intersection` returns the more specific of the two host names, which may be wildcards, or
+                # None if no host matches both.
                 for host in (intersection(listener.hostname, each) for each in routes[name].hostnames):
                     if host is not None and "*" not in host:
                         # An IngressRoute is a host and a path. It is used here only to format the URL.

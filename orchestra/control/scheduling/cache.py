@@ -39,11 +39,13 @@ class SchedulerCache:
         self._wake = wake
         # The objects with changes to apply, oldest first, as (numeric id of the kind, namespace, name).
         self.dirty: OrderedDict[tuple[int, str, str], None] = OrderedDict()
+        # The "view": all nodes, and the pods that are bound to each node or have been placed there.
         self.view = ClusterView()
         # The algorithm that chooses a node for a pod. The seed varies how it breaks ties.
         self.cycle = SchedulingCycle(self.view, seed=clock.monotonic_ns() & 0xFFFFFFFF)
-        # The pending pods. Its `retry_unschedulable` retries, after their back-off, the pods that fit no
-        # node, except for those that `unschedulable` tracks.
+        # The pending pods. Its `retry_unschedulable` retries, after their back-off, the pods that fit no node
+        # and whose placement involves volumes, a NetworkPolicy or preemption. The others that fit no node are
+        # retried only when `self.unschedulable` asks for it.
         self.queue = SchedulingQueue()
         # Groups pods that fit no node by shape, and checks after a change whether a group fits a node now.
         self.unschedulable = UnschedulablePods(self.cycle, clock.monotonic_ns)

@@ -56,7 +56,7 @@ class UnlistedMachine(NamedTuple):
 
 
 class SshClusterClient:
-    """A client of the cluster that works over SSH. All methods raise OrchestraError.
+    """A client of the cluster that works over SSH. Its methods raise OrchestraError when they fail.
 
     `remotes` are the fleet's hosts, and `timeout_seconds` limits each wait.
     """

@@ -44,8 +44,8 @@ def entries_of(
 ) -> list[FileEntry]:
     """Returns the files, links and folders in `folder` that go into the image below `target`, sorted.
 
-    `included` lists paths in the folder that no ignore rule leaves out. With `ignores` false, no rule
-    applies.
+    `included` lists paths in the folder that go in even if they would be ignored. With `ignores` false,
+    neither the ignore files nor the defaults (IGNORED_BY_DEFAULT and virtual environments) apply.
 
     Raises: BuildError, OSError.
     """

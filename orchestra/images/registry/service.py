@@ -85,7 +85,7 @@ class RegistryService:
     async def _follow(self) -> None:
         """Watches the records, and fetches every missing piece. After a failure it checks all again."""
         backoff = Backoff(*_RETRY_BACKOFF_MS)
-        # The plain key-value store, which the wrapper `records.store` calls with deadlines.
+        # `records.store` is a wrapper that adds deadlines. `unguarded` is the plain key-value store in it.
         store = self.records.store.unguarded
         while True:
             try:

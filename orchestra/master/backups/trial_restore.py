@@ -37,7 +37,8 @@ async def restore_on_trial(file: Path, key_file: Path, data_dir: Path) -> list[s
         # Count at the backup's revision, because leases begin to expire once the store runs. The range from
         # "\0" to "\0" means all entries, as in etcd.
         everything = await member.store.range(Range(b"\0", b"\0", revision=info.revision, count_only=True))
-        # `prefixes` returns the key prefixes of the resources that are encrypted at rest.
+        # `prefixes` returns the store key prefixes of the resources that are encrypted at rest: Secrets, and
+        # those listed in `keys.trust`, the key file's record of the cluster's security settings.
         encrypted = [await member.store.range(Range(each, prefix_end(each))) for each in prefixes(keys.trust)]
     finally:
         await member.close()

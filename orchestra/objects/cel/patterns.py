@@ -5,8 +5,8 @@ routes all call `compile_pattern`. RE2 is imported for the first pattern. Each c
 limit, and so has the cache. A pattern's size is the number of "instructions" in RE2's compiled program.
 
 RE2 holds the GIL while it compiles, which stops all threads. So a master (a control plane server) sends
-patterns that may be slow to compile to "the worker", a child process, by calling `PatternWorker.ask`. That is
-None in other programs, which have no worker. Waiting for the worker blocks, so it should happen in a thread.
+patterns that may be slow to compile to "the worker", a child process, by calling `PatternWorker.ask`. In
+programs other than a master, `ask` is None. Waiting for the worker blocks, so it should happen in a thread.
 `YIELD_HOOK.get() is None` means that the code is running on the event loop instead.
 
 A "budget" limits the CPU time of one CEL evaluation or one validation.
@@ -149,12 +149,13 @@ def charged_to(spend: Spend) -> Iterator[None]:
 def compile_pattern(pattern: str, spend: Spend | None = None, *, is_searched: bool = True) -> Pattern:
     """Compiles a pattern, or finds it in the cache. Raises: PatternError, and whatever `spend` raises.
 
-    Compiling takes at least half a microsecond per instruction. So `spend` is charged the size of the largest
-    usual pattern before an attempt with the large memory limit, and before the event loop would wait for the
-    worker. That exceeds the small budget of code on the event loop, which then retries in a thread.
+    Compiling takes at least half a microsecond per instruction. So before an attempt with the large memory
+    limit, and before the event loop would wait for the worker, `spend` is charged as many instructions as fit
+    in `_USUAL_BYTES`. Callers on the event loop have a smaller budget than that, so `spend` raises, and they
+    repeat their evaluation in a thread.
 
-    is_searched: False if the caller only validates the pattern. It then never waits for a search in the
-        worker, and is not charged for one.
+    is_searched: False if the caller only validates the pattern, and will not search with it. The charge for
+        waiting for the worker is then left out.
     """
     spend = spend or _SPEND.get()
     if (classes := pattern.count("\\p") + pattern.count("\\P")) > CLASSES_MAX:

@@ -1,12 +1,12 @@
 """Helpers to publish a Service under a host name through an Ingress, and to find an Ingress's URLs.
 
 The commands `orchestra expose` and `orchestra up` (which runs a cluster on one machine) build Ingresses with
-these functions. They, the diagnostic command `orchestra doctor` and the dashboard also read an Ingress's
-routes, addresses, certificate problems and warning Events with them.
+these functions. Those two commands, the diagnostic command `orchestra doctor` and the dashboard also read an
+Ingress's routes, addresses, certificate problems and warning Events with them.
 
 Orchestra issues certificates itself for an Ingress with the annotation `https.CERTIFICATE`, whose value names
-the issuer. It reports the status of each certificate in another annotation. `ingressRuleValue` is the inlined
-Go struct of a rule, which is a field of its own in protobuf.
+the issuer. It reports the status of each certificate in another annotation. What YAML writes as a rule's
+`http` is `rule.ingressRuleValue.http` in protobuf, because it is in an embedded struct in Go.
 """
 
 import hashlib

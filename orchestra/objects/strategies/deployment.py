@@ -3,8 +3,9 @@
 A Deployment keeps a number of pods running, and replaces them gradually when their template changes. The base
 class in `strategy.py` documents each attribute and hook of a strategy.
 
-`errors.with_kubernetes_path` records Kubernetes' field path for an error, which REST clients get. Our own
-path leads to the offending value, so that the command line can show its line in a manifest.
+`errors.with_kubernetes_path(path, kubernetes_path)` gives errors two field paths. `path` leads to the
+offending value, so that the command line can show its line in a manifest. REST clients get `kubernetes_path`,
+which is where Kubernetes reports the same error.
 """
 
 from collections.abc import Sequence

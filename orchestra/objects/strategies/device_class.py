@@ -1,4 +1,4 @@
-"""The API strategy for DeviceClass: its rules for writes, and how it is printed.
+"""The API strategy for DeviceClass: its validation, and the descriptions of its fields.
 
 A DeviceClass is a category of devices that ResourceClaims can request (dynamic resource allocation). The base
 class in `strategy.py` documents each attribute and hook of a strategy.

@@ -72,7 +72,8 @@ class DeathNoticeUpdater:
 
         Raises: RuntimeLost if the spawner has ended.
         """
-        # Its `master` is the HOST:PORT of the master that accepted the agent last, and is empty before that.
+        # What the masters last answered when the agent registered. Its `master` is the HOST:PORT of the
+        # master that accepted the agent last, and is empty until one has.
         registration = self._session.registration
         # The values from which the spawner's current notice was made.
         current: tuple[str, bool, Sequence[str]] | None = None
@@ -88,7 +89,7 @@ class DeathNoticeUpdater:
                     "Attend", self._hold_s
                 )
                 if not self.stays_open:
-                    # The master or the spawner is of version 0.3 and does not know Attend.
+                    # The master or the spawner runs Orchestra 0.3, which does not know Attend.
                     await self._set_notice("Vouch", 0.0)
             await registration.wait_for_change(seen)
 

@@ -1,8 +1,8 @@
-"""Queues the agent's reports to the master while no master is connected, and sends them in batches.
+"""Queues the agent's reports to the master, and sends them in batches.
 
-All parts of the agent add to the one `AgentOutbox` of their session, which is the gRPC stream to the leader
-(the master that runs the controllers). `stream.py` calls `send`. The messages are defined in
-`agent_v1.proto`.
+All parts of the agent add to one `AgentOutbox`. `stream.py` calls `send` while the agent has a gRPC stream to
+the leader (the master that runs the controllers). Each reconnection opens a new stream, which uses the same
+outbox. The messages are defined in `agent_v1.proto`.
 
 A receipt saves work when the agents of a large cluster reconnect. It is a digest with which the leader
 confirms that it has stored all pod statuses that the agent has reported. If no pod has changed since, the
@@ -24,9 +24,9 @@ _BATCH_WAIT_S: Final = 0.002
 _EVENTS_MAX: Final = 512
 # A master ignores the events of a report beyond this number.
 _EVENTS_PER_MESSAGE: Final = 200
-# The reasons of the Events that precede a container's start. These Events wait for the container's status
-# report, or else for the next heartbeat, so that the master does not spend time on writing them while the pod
-# starts.
+# The reasons of the Events that precede a container's start. These Events do not trigger a send. They go with
+# the next one, usually for the container's status report, or else after the next heartbeat, so that the
+# master does not spend time on writing them while the pod starts.
 _REASONS_BEFORE_START: Final = frozenset(("Pulled", "Created"))
 _IDLE_REPORTS_MAX: Final = 64
 _LOAD_REPORTS_MAX: Final = 512

@@ -6,8 +6,9 @@ releases when the process ends. LOOPBACK_BLOCKS is the range of the possible num
 
 While the proxy listens on a port at any address, no program can bind that port at 0.0.0.0. So before a pod
 that needs one particular port of the node starts, its agent connects to the Unix sockets of all agents on the
-machine, including its own, and sends "PORT PROTOCOL HOST", which are the fields of a `ProxyPort`. Each agent
-stops listening on that port, and then closes the connection.
+machine, including its own, and sends "PORT PROTOCOL HOST", which are the fields of a `ProxyPort`. HOST is the
+pod's hostIP, or else the node's IP address. Each agent makes its proxy stop listening on that port, and then
+closes the connection.
 """
 
 import asyncio

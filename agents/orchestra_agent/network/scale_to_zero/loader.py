@@ -1,8 +1,9 @@
 """Loads the node's part of scaling to zero when the node sees the first Service that can scale to zero.
 
-That part holds connections to Services whose pods are scaled down to zero. Its "waker" asks the master that
-runs the controllers to scale them up again ("wake" them). It also reports each Service's "idle time", which
-is how long it has had no traffic on this node. The master asks for that before it scales a workload down.
+That part keeps new connections waiting while their Service's pods are scaled down to zero. Its "waker" asks
+the master that runs the controllers to scale them up again ("wake" them). It also reports each Service's
+"idle time", which is how long it has had no traffic on this node. The master asks for that before it scales a
+workload down.
 
 `daemon/parts.py` creates the loader. This is the only module of the package that an agent without such a
 Service imports. The `catalog` has the Services that the node knows, and the `outbox` queues messages for the
@@ -72,7 +73,7 @@ class ScaleToZeroLoader:
             self.waker.start_session()
 
     def handle_idle_query(self, query: wire.IdleQuery) -> None:
-        """Passes a query to the waker. Without one nothing was measured, so each Service counts as in use."""
+        """Passes a query to the waker. If that is not loaded, reports an idle time of 0 for each Service."""
         if self._is_on.is_set():
             self.waker.handle_idle_query(query)
         else:

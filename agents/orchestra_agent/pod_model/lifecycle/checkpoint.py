@@ -91,7 +91,8 @@ def _dump_container(container: ContainerState) -> dict[str, object]:
         for name in container.__slots__
         if name not in ("plan", "probe_results")
     }
-    # Counts are capped at the threshold, so that the checkpoint does not change with every probe.
+    # `times` counts how often in a row a probe has had its last result. It is capped at the larger of the
+    # probe's thresholds, so that the checkpoint does not change with every probe.
     stored["results"] = [
         [probe.value, passed, min(times, max(plan.success_threshold, plan.failure_threshold))]
         for probe, (passed, times) in container.probe_results.items()
@@ -126,7 +127,7 @@ def _decode_value(encoded: Any) -> object:
 def load(text: str, backoff: BackoffPlan) -> tuple[PodMachine, core.Pod, dict[str, list[HostPort]]]:
     """Reads a checkpoint. Returns the pod's state machine, its manifest, and the ports of each container.
 
-    Unknown fields are ignored and missing fields keep their defaults, so that other releases can read it.
+    Unknown fields are ignored and missing ones keep their defaults, since another release may have saved it.
     Raises: ValueError, KeyError or TypeError if the text is not a checkpoint.
     """
     data = json.loads(text)

@@ -5,9 +5,11 @@ agent (the node's daemon, like the kubelet) chooses a free port, and tells the p
 variable. Several nodes, each with its own agent, may share one machine and its ports. `network_attachment.py`
 calls this module.
 
-`fixed_port` returns the containerPort if the program listens on exactly that port, and 0 if the node may
-choose. A `HostPort` is the result for one declared port: `host_port` is the reserved port of the node, `host`
-is the manifest's hostIP, and `fixed` means that the port is a hostPort from the manifest.
+`fixed_port` returns the containerPort if the program is assumed to listen on exactly that port, because it
+runs its image's own command or the manifest sets PORT to that number. Otherwise it returns 0.
+
+A `HostPort` is the result for one declared port: `host_port` is the reserved port of the node, and `host` is
+the manifest's hostIP. Its `fixed` is unrelated to `fixed_port`: it means that the manifest sets a hostPort.
 """
 
 from collections.abc import Iterable, Mapping, Sequence

@@ -96,7 +96,8 @@ class Http2Request(HttpRequest):
         """Handles a DATA frame of the request."""
         self._unread_body += data
         self._has_request_ended = ended
-        # This returns False if buffering that much would exceed the memory budget for unread data.
+        # `set_reader_bytes` records how much this stream buffers. It returns False if that exceeds the memory
+        # budget that the server's connections share.
         if not self._connection.sender.set_reader_bytes(self._stream, len(self._unread_body)):
             self._connection.sender.reset(self._stream, ErrorCode.ENHANCE_YOUR_CALM)
             self.on_cancelled()

@@ -37,7 +37,8 @@ if TYPE_CHECKING:
 
 log = get_logger("aggregation")
 
-# Requests wait for a new server's first documents until this long after the fetch has begun.
+# Clients' discovery and OpenAPI requests to the master wait for a new server's first documents, until this
+# long after the fetch has begun.
 FIRST_FETCH_SECONDS: Final = 1.0
 # The interval between two fetches, after a success and after a failure.
 _REFRESH_SECONDS: Final = 30.0
@@ -67,7 +68,7 @@ class ApiServiceDocuments:
         self._objects = objects
         self._v2_etag = ""
         self._has_warned = False
-        # Until this time of the event loop, requests wait for the first fetch.
+        # Until this time of the event loop, `wait_for_first_fetch` waits for these documents.
         self.wait_deadline = asyncio.get_running_loop().time() + FIRST_FETCH_SECONDS
         # The empty context keeps the task from inheriting the current request's context variables, such as
         # the caller's identity.

@@ -4,8 +4,8 @@ The leading master is the one that runs the controllers. It marks the start of i
 lost or come back, rollouts, and Events. The first two have the type FAILOVER.
 
 A mark's "subject" is the object that it is about, and its "application" is the top-level workload to which
-that object belongs. An `ObjectName` identifies such an object, and its `ref` is the same as a protobuf
-message. A mark's `revision` is the resourceVersion of the change that has caused it.
+that object belongs. An `ObjectName` identifies such an object, and its `ref` converts it to the protobuf
+message that a mark holds. A mark's `revision` is the resourceVersion of the change that has caused it.
 """
 
 import asyncio

@@ -43,7 +43,8 @@ _ROLE_OF_GROUP = {
     **dict.fromkeys(("agent", "agents", "worker", "workers", "node"), "agent"),
 }
 # Maps each supported Ansible variable to its key in Orchestra's own inventory format. The older prefix
-# "ansible_ssh_" is read as "ansible_". The keys "master" and "agent" hold the flags for those roles.
+# "ansible_ssh_" is read as "ansible_". The keys "master" and "agent" hold the command-line flags of the
+# host's control plane process and of its node agent.
 _KEYS = {
     "ansible_host": "target",
     "ansible_user": "user",

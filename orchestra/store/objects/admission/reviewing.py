@@ -9,9 +9,12 @@ reviewer has changed the object. After validation the built-in plugins check the
 and quotas come last.
 
 A "form" (a `Resource`) is one API group and version of a kind, and `write_options.view` is the form in which
-a request is written. A request's preconditions are comparisons that hold while the cached objects that
-admission has used are current. The one for STAMP_KEY covers the cached webhook and policy configurations:
-each write of a configuration also writes that key.
+a request is written.
+
+A request's `preconditions` are comparisons, like etcd's Compare, that its transaction checks. They hold while
+the cached objects that admission has used are current, and are listed by those objects' store keys. The entry
+for the store key STAMP_KEY covers the cached webhook and policy configurations: each write of a configuration
+also writes that key.
 
 The store keeps metadata.managedFields in a compressed encoding, which is called "packed". A request's
 `existing` is its `old` object, where that cannot be None.
@@ -236,7 +239,8 @@ class ReviewDispatcher:
                 request.reservations += STAMP_WRITE
             return None
         request.preconditions[STAMP_KEY] = snapshot.comparisons
-        # `is_reviewed`: the reviewers have already seen this request, or its Binding or Eviction.
+        # `is_reviewed` skips the reviewers, usually because they have already seen this write, or the Binding
+        # or Eviction that has caused it.
         if snapshot.is_empty or request.is_reviewed:
             return None
         author = self._author()

@@ -48,9 +48,10 @@ GRPC_ERRORS: Final = (502, 503, 504)
 HELD = "held"
 # The name of the frontend, and of its socket, to which the agent hands released requests.
 RELEASED = "released"
-# A released request needs no timeout here, because that of its original backend still applies. The
-# description makes these lines differ from those of an ordinary backend without a timeout, so that the two
-# get different keys and separate spare backends (see MIN_SPARE_BACKENDS).
+# A released request passes through HAProxy a second time. It needs no timeout here, because the backend of
+# its first pass is waiting for the response with its own timeout. The description makes these lines differ
+# from those of a rule that disables its timeout, so that the two backends get different keys and separate
+# spare backends (see MIN_SPARE_BACKENDS).
 _RELEASED_RULES: Final = f"  timeout server {LONGEST_TIMEOUT_MS}\n  description released\n"
 _USUAL_PORTS: Final = {"http": 80, "https": 443}
 _HOST: Final = re.compile(r"[-\w.:\[\]]{1,300}", re.ASCII)
@@ -136,7 +137,7 @@ def redirect_backend(rule: routes.Rule, front: routes.Front) -> BackendSpec:
     )
     # Each candidate port for the Location header, with its condition. A node that cannot listen on a port may
     # serve it on a substitute, such as 443 on 8443, and `moved_ports` maps the first to the second. A client
-    # that came by a substitute port is then sent to the substitute of the target port.
+    # that came by a substitute port is then sent to the substitute of `port`.
     ports = [(port, "")]
     if port in front.moved_ports and not (redirect.host and (redirect.scheme or redirect.port)):
         ports.insert(

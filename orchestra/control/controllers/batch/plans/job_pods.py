@@ -1,8 +1,9 @@
 """The pods of a Job: how one is built, how its end is counted, and how long its replacement has to wait.
 
-The Job controller and `jobs.py`, which makes its decisions, call these pure functions. An *index* is the
-completion index of a pod in an Indexed Job. The constants `jobs.INDEX*` are Kubernetes' annotation keys for
-the index and its failure counts. Times are seconds since the epoch.
+The Job controller and `jobs.py` in this package, which makes its decisions, call these pure functions. An
+*index* is the completion index of a pod in an Indexed Job. The constants `jobs.INDEX*`, from another module
+named `jobs`, are Kubernetes' annotation keys for the index and its failure counts. Times are seconds since
+the epoch.
 
 A pod `is_active` if it is neither finished nor being deleted. It `has_ended` if it has succeeded or failed,
 or if it is deleted and only finalizers keep it.

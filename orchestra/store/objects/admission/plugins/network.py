@@ -1,7 +1,8 @@
 """Admission plugins for Services, ServiceCIDRs and Ingresses.
 
-Orchestra records the cluster's address ranges in the ServiceCIDR named `kubernetes`. It has a built-in
-Ingress controller, whose IngressClass is OWN_CLASS.
+Orchestra records the cluster's address ranges in the ServiceCIDR named `kubernetes`: those for Services in
+its spec, and those for pods in an annotation. Orchestra has a built-in Ingress controller, whose IngressClass
+is OWN_CLASS.
 
 A plugin runs for its `kinds` and `operations`: `mutate` before validation, and `admit` after it. A
 `LookupPlugin` reads other objects through `_lookups`.
@@ -91,7 +92,8 @@ class MissingIngressClass(LookupPlugin["networking.Ingress"]):
         if await self._lookups.get_uncached(INGRESS_CLASS, name) is not None:
             return
         own = await self._lookups.get_uncached(INGRESS_CLASS, OWN_CLASS)
-        # `is_served` is false if the class names another controller, or an annotation disables it.
+        # `is_served` is false if the class names another controller, or has the annotation
+        # orchestra.dev/disabled: "true".
         if own is not None and is_served(own):
             request.write_options.warn(
                 f'The IngressClass "{name}" does not exist. To have Orchestra serve this Ingress, use the '
