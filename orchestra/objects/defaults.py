@@ -3,8 +3,8 @@
 Defaults are stored in the object, so that every reader sees the same values. Each kind sets its defaults in
 its module in `orchestra.objects.strategies`, which calls these functions. All of them work in place.
 
-A default never replaces a given value. "" counts as absent, and so does 0 where Kubernetes' Go type has no
-pointer. Source: Kubernetes' pkg/apis/*/v1/defaults.go.
+As a rule, a default does not replace a given value. "" counts as absent, and so does 0 where Kubernetes' Go
+type has no pointer. Source: Kubernetes' pkg/apis/*/v1/defaults.go.
 """
 
 import re
@@ -71,8 +71,9 @@ def _set_request_defaults(container: core.Container) -> None:
 def _set_pod_resource_defaults(spec: core.PodSpec) -> None:
     """Fills in missing pod-level requests and limits (`spec.resources`).
 
-    A missing request is the sum of the containers' requests, or else the pod-level limit. A missing limit for
-    huge pages is the sum of the containers' limits.
+    A missing limit for huge pages is the sum of the containers' limits, unless the pod has a request for
+    them. Requests are filled in only if the pod has some pod-level limit. A missing request for CPU or memory
+    is then the sum of the containers' requests, if they have any. Otherwise it is the pod-level limit.
     """
     from orchestra.objects.pods.resources import containers_amounts, is_pod_level
     from orchestra.objects.quantity import quantity_of_bytes, quantity_of_milli

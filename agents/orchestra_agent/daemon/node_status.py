@@ -61,10 +61,11 @@ class NodeStatus:
         message = wire.Register(
             name=settings.name,
             instance=instance,
-            # These four flags announce optional features of the protocol. `attended`: the containers' parent
-            # process notifies the master if the agent dies. `follows_loads`: the agent reports the usage of
-            # autoscaled pods without being polled. `takes_tokens`: a pod's token may be sent with the pod.
-            # `serves_node_logs`: the agent answers requests for the node's own logs.
+            # These four flags announce optional features of the protocol. `attended`: the spawner, the
+            # process that runs the containers, notifies the master if the agent dies. `follows_loads`: the
+            # master may send a list of autoscaled pods (FollowLoads), whose usage the agent then reports.
+            # `takes_tokens`: a pod's ServiceAccount token may be sent with the pod. `serves_node_logs`: the
+            # agent answers requests for the node's own logs.
             attended=True,
             follows_loads=True,
             takes_tokens=True,
@@ -79,7 +80,7 @@ class NodeStatus:
             pods=pods,
             conditions=self._conditions(),
             addresses=self._addresses(),
-            # The ranges that the node's pods use, so that it gets them again if its Node object was deleted.
+            # The node's current pod CIDRs, so that it gets them again if its Node object was deleted.
             pod_cidrs=self._network.topology.node(settings.name).pod_cidrs,
             images=self._images(self._address.value),
             disk_free_bytes=facts.disk_free_bytes(settings.data_dir),

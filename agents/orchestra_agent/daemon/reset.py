@@ -44,8 +44,8 @@ _FOLDERS: Final = (
     "identity.damaged",
 )
 # "spawner.partial" is the temporary file for writing the node's tag (see `plan_reset`). "pause.lock" is held
-# while containers are frozen for a copy of their volume. NETWORK_FILE has the id of the pod network that an
-# agent without root uses.
+# while containers are frozen so that their volume can be copied. Agents without root can share a pod network
+# on one machine, and NETWORK_FILE has the id of the one that this agent uses.
 _FILES: Final = (
     "spawner.sock", "spawner.tag", "spawner.tag.copy", "spawner.log", "spawner.partial", "pause.lock",
     "agent.lock", NETWORK_FILE,
@@ -118,8 +118,8 @@ def _remove(data_dir: Path) -> Sequence[str]:
             raise OrchestraError(
                 f"{point} cannot be unmounted ({error.strerror}): run this as root"
             ) from None
-    # Remove every pod's directory (the set of pods to keep is empty). Unlike deleting the folder `pods`, this
-    # also removes logs that are outside the data directory.
+    # Remove every pod's directory. The second argument is called to get the uids of the pods to keep, and
+    # `set()` is empty. Unlike deleting the folder `pods`, this also removes logs outside the data directory.
     remove_orphaned_directories(data_dir, set)
     for name in _FOLDERS:
         remove_tree(data_dir / name)

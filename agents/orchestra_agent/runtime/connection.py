@@ -30,7 +30,7 @@ class SpawnerConnection:
         self._received = bytearray()
         self._unsent = bytearray()
         # Received file descriptors that no caller has taken yet: one list for each frame that was sent with
-        # any. A read never returns those of two frames.
+        # any. One call of `recv_fds` never returns those of two frames.
         self._descriptors: deque[list[int]] = deque()
         # Wakes `read` when data has arrived or the connection has failed.
         self._changed = asyncio.Event()
@@ -52,9 +52,10 @@ class SpawnerConnection:
             await self._changed.wait()
 
     def take_descriptors(self) -> list[int]:
-        """Returns the descriptors of the last frame, which must have announced some. The caller closes them.
+        """Returns the descriptors that came with the frame that was read last. The caller closes them.
 
-        Some or all are missing if this process had too many open files when they arrived.
+        Call it exactly once for each frame whose content says that descriptors were sent with it. Some or all
+        are missing if this process had too many open files when they arrived.
         """
         return self._descriptors.popleft()
 
@@ -88,7 +89,8 @@ class SpawnerConnection:
             self._fail(error)
             return
         for fd in fds:
-            # recv_fds may ignore its flags. The agent's subprocesses must not keep a port or namespace alive.
+            # recv_fds may ignore MSG_CMSG_CLOEXEC. A subprocess of the agent that inherited a descriptor
+            # would keep its port or namespace alive.
             os.set_inheritable(fd, False)
         if fds or flags & socket.MSG_CTRUNC:
             self._descriptors.append(fds)

@@ -9,7 +9,8 @@ A `RestCall` is one HTTP request. Its `resource` is the kind in the API version 
 `resource.stored` describes that kind as the store has it. The `message` of either is its protobuf class. A
 `ResponseFormat` is the result of content negotiation: `as_kind` and `as_version` are the kind, such as Table,
 and the apiVersion to which the client wants the response converted, or "". A `BodyType` is the apiVersion,
-kind and protobuf class of an object in a body, and `typed_json` writes an object as JSON with the first two.
+kind and protobuf class of an object in a body. `typed_json` writes an object as JSON, including the
+apiVersion and kind of its BodyType.
 """
 
 import json
@@ -48,7 +49,7 @@ if TYPE_CHECKING:
 
 # The values of the parameter includeObject: how much of its object each row of a Table contains.
 _INCLUDE_OBJECT_VALUES: Final = ("Metadata", "Object", "None")
-# A list or a watch renders a larger object in a thread.
+# A list or a watch renders an object in a thread if its protobuf is larger than this.
 LARGE_OBJECT_BYTES: Final = 16 << 10
 
 
@@ -113,8 +114,8 @@ class ObjectRenderer:
     def conversion_target(self) -> Resource | None:
         """The API version to which the store must convert custom objects, or None if it need not.
 
-        Metadata is the same in all versions, so no conversion is needed if only metadata is sent and
-        selected.
+        Metadata is the same in all versions. So no conversion is needed if the response has only metadata,
+        and the field selector, if any, tests only fields of `metadata`.
         """
         is_metadata = self.response_format.as_kind in (PARTIAL_METADATA, PARTIAL_METADATA_LIST)
         terms = self._call.query.text("fieldSelector").split(",")

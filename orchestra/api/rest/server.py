@@ -6,7 +6,8 @@ authenticated and authorized, runs the handler under a deadline, and turns an er
 The `Gate` is the master's access control: authentication, API Priority and Fairness (`gate.flows`),
 authorization and audit. A right is an action for which the caller must be authorized, described by
 `Attributes`. A stream is a long-running request, such as a watch or an exec. An open cluster accepts requests
-without credentials; the opposite is a secure cluster. The dashboard is Orchestra's web UI.
+without credentials; the opposite is a secure cluster, in which `gate.keys.is_secure` is true. The dashboard
+is Orchestra's web UI.
 
 A `RestCall` is a request as its handler sees it. It has the attribute `route` only once a route, which holds
 a resource's handlers by verb, has been found for it. Its `resource` is the requested group, version and
@@ -304,7 +305,7 @@ def _deprecation_warning(call: RestCall) -> str:
 async def _check_unauthenticated(gate: Gate, request: HttpRequest, token: str) -> None:
     """Rejects a request without credentials, unless the cluster is open.
 
-    Requests from the master's own machine get no exception: any local program that fetches URLs for others
+    Requests from the master's own machine are not exempt: any local program that fetches URLs for others
     would then pass on the administrator's rights. An open cluster accepts a browser's request only with the
     token of a dashboard session.
     """
@@ -329,14 +330,14 @@ def _required_rights(call: RestCall) -> Sequence[Attributes]:
         if route is None or route.resource is None
         else _right_for_stored_objects(call)
     )
-    # A route's `required_rights` replaces the right that the verb and the path name by those that it needs.
+    # A route may need other rights than `right`. Its function `required_rights` then returns them.
     return (right,) if route is None or route.required_rights is None else route.required_rights(call, right)
 
 
 def _classify(gate: Gate, call: RestCall, user: User, right: Attributes) -> FlowClass:
     """Finds a request's FlowSchema and priority level, and records the response headers that name them."""
-    # A request that needs no right, such as a SelfSubjectAccessReview, arrives here as a non-resource one.
-    # Classify it by the resource in its URL instead.
+    # For a request that needs no right, such as a SelfSubjectAccessReview, the gate passes a placeholder
+    # `right` that has a `path` and no resource. Classify such a request by the resource in its URL instead.
     flow_class = gate.flows.classify(user, _right_from_url(call.target) if right.path else right)
     call.flow_headers = flow_class.headers
     return flow_class
@@ -352,7 +353,10 @@ def _right_from_url(target: RequestTarget) -> Attributes:
 
 
 def _right_for_stored_objects(call: RestCall) -> Attributes:
-    """Returns the right for a request about stored objects. A collection's reflects the field selector."""
+    """Returns the right for a request about stored objects.
+
+    For a collection, the right is narrowed to the object name or the node that the field selector requires.
+    """
     target = call.target
     resource = call.resource
     if target.verb in _COLLECTION_VERBS and not target.name:

@@ -4,9 +4,9 @@ The volumes that Orchestra provisions are folders on one node, and the commands 
 PersistentVolumeClaim ("claim"). An annotation of each PersistentVolume holds a `Copies` record, with:
 
 - the volume's snapshots, and its "replica", a regularly updated copy on another node. Each is a `Copy`, whose
-  `time` is in Unix seconds, and `all` returns them together;
-- the "task" that is in progress, such as a move. Its `verb` is its type, and its `title` is a phrase such as
-  "move to n2";
+  `time` is in Unix seconds. `Copies.all` returns the snapshots and the replica together;
+- the "task" that is in progress, such as a move. Its `verb` is its type, and `title(task)` returns a phrase
+  such as "move to n2";
 - "chores": data that nodes still have to clean up;
 - the `problem`: why the last attempt to update the replica failed, or "".
 

@@ -47,7 +47,8 @@ class NodeShape:
     def apply_to(self, node: core.Node) -> bool:
         """Adds this shape's missing labels and taints to a node, in place. Returns whether any were missing.
 
-        Restricted labels are left out, because any node can claim to have any shape.
+        Restricted labels are left out. A node sets SHAPE_LABEL itself, and could otherwise obtain them by
+        claiming to have this shape.
         """
         present = {(each.key, each.effect) for each in node.spec.taints}
         taints = [(key, value, effect) for key, value, effect in self.taints if (key, effect) not in present]
@@ -93,7 +94,7 @@ class NodeShape:
             node.status.CopyFrom(example.status)
         node.metadata.name = name
         node.metadata.labels.update({SHAPE_LABEL: self.name, _HOSTNAME: name})
-        # The provider is expected to set these.
+        # The provider is expected to set the shape's restricted labels on the real node.
         node.metadata.labels.update(self.missing_restricted_labels(node))
         self.apply_to(node)
         return node

@@ -40,7 +40,7 @@ def web_port_findings(facts: MachineFacts) -> Iterator[Finding]:
             remedy = "stop that program, or give the agent other --proxy-ports"
             # `port.use` says in words what the port is for.
             yield Finding(f"{program} has {port}, which {port.use} needs", remedy, is_fatal=False)
-        # A chain's `web_ports` are those of the two ports that its table has a rule for.
+        # A chain's `web_ports` says for which of the ports 80 and 443 its netfilter table has a rule.
         if closed := [each for each in input_chains if port.number not in each.web_ports]:
             problem = f"{closed[0].owner} has no rule for {port}, so other machines do not reach routes there"
             yield Finding(problem, open_port_remedy(closed, port), is_fatal=False)
@@ -86,7 +86,7 @@ def policy_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
 
     Call it only if the cluster has NetworkPolicies.
     """
-    # The reason for each such node, by its name.
+    # By node name: the reason why the node cannot enforce them.
     unable = {}
     for node in filter(is_ready, nodes):
         if why := why_no_policies(node):

@@ -19,7 +19,7 @@ from orchestra.base.records import dataclass
 DEFAULT_PORT = 7070
 # The number of address blocks, which limits how many clusters run at once.
 _BLOCK_COUNT = 200
-# The last byte of agent N's address is this number plus N. The masters have 1 to MASTERS_MAX.
+# The last byte of an agent's address is this plus the agent's number. The masters have 1 to MASTERS_MAX.
 _AGENT_ADDRESS_OFFSET = 10
 MASTERS_MAX = 7
 # The port for Raft traffic between masters. It is below the ephemeral range, so that no outgoing connection
@@ -117,7 +117,8 @@ def free_ports(count: int) -> list[int]:
 def reserve_for_masters(data_dir: Path, masters: int) -> AddressBlock:
     """Reserves an address block for the cluster with this data directory and this number of masters.
 
-    Several masters have stored each other's addresses, so they get the same block as in their last run.
+    If there is more than one master, they store each other's addresses, so they get the block of their last
+    run again.
 
     Raises: OrchestraError if the directory has another number of masters.
     """

@@ -46,7 +46,10 @@ class Reference(NamedTuple):
         return self._replace(host=DOCKER_HUB, repository=repository)
 
     def names_on_nodes(self) -> tuple[str, str]:
-        """Returns the names under which a node lists the image: if pulled from the masters, and otherwise."""
+        """Returns the two names under which a node may list the image.
+
+        The first applies if the node has pulled it from the masters' registry, and the second otherwise.
+        """
         plain = self._replace(tag="") if self.digest else self
         return str(plain), str(plain.qualified())
 

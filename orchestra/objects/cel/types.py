@@ -56,7 +56,10 @@ class CelType:
         return self._fields.get(name) if self._fields else None
 
     def read(self, value: Any) -> Any:
-        """Converts a JSON value of this type to the value that expressions see. Raises: EvalError."""
+        """Converts a JSON value of this type to the value that expressions see.
+
+        This class needs no conversion. The subclass in `schema_types.py` does, and may raise EvalError.
+        """
         return value
 
     def __eq__(self, other: object) -> bool:
@@ -101,7 +104,7 @@ def map_of(key: CelType, value: CelType) -> CelType:
 def optional_of(value: CelType) -> CelType:
     """Returns the type of an optional value.
 
-    For a variable of this type, pass `Optional(json)`, or `NONE` for an empty one. Both are in `values.py`.
+    For a variable of this type, pass `Optional(json_value)`, or `NONE` if it is empty (see `values.py`).
     """
     return CelType("opaque", OPTIONAL_NAME, (value,))
 

@@ -35,7 +35,7 @@ _CHARACTERS_MAX: Final = 256 << 10
 _MESSAGE: Final = "$message"
 _STRING: Final = {"type": "string"}
 _TIME: Final = {"type": "string", "format": "date-time"}
-# Used for all other values, because this schema has the CEL type dyn.
+# The schema of a value whose shape is not in the table below. It is used because its CEL type is dyn.
 _DYN_SCHEMA: Final = {"x-kubernetes-int-or-string": True}
 _SCHEMA_BY_SHAPE: Final[Mapping[Shape, Json]] = {
     **dict.fromkeys((Shape.STRING, Shape.ENUM, Shape.DURATION), _STRING),
@@ -80,9 +80,9 @@ def type_check(
     for form in forms:
         # This declares the variables that every expression has, such as `object`, `oldObject` and `params`.
         declarations = declare_variables(params_type, _type_of(form))
-        # Consuming the generator adds the policy's own `variables` to the declarations. AUTHORIZER_VARIABLES
-        # adds Kubernetes' `authorizer`.
+        # Consuming the generator adds the policy's own `variables` to the declarations.
         list(compile_variables(source.variables, declarations))
+        # AUTHORIZER_VARIABLES declares Kubernetes' variable `authorizer`.
         environments.append(
             (f"{form.group}/{form.version}, Kind={form.kind}", declarations | AUTHORIZER_VARIABLES)
         )

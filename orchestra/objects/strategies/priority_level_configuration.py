@@ -56,7 +56,7 @@ class PriorityLevelStrategy(Strategy[Level]):
         spec = obj.spec
         if (obj.metadata.name == "exempt") != (spec.type == "Exempt"):
             errors.invalid("spec.type", spec.type, "must be 'Exempt' if and only if `name` is 'exempt'")
-        # `same` compares two messages as Kubernetes would.
+        # `same` treats an unset field as equal to its zero value, unless the field is a pointer in Go.
         if obj.metadata.name == CATCH_ALL and not same(spec, DEFAULT_PRIORITY_LEVELS[CATCH_ALL].spec):
             errors.invalid("spec", spec, f"spec of '{CATCH_ALL}' must equal the fixed value")
         if not check_supported(errors, "spec.type", spec.type, ("Exempt", "Limited")):

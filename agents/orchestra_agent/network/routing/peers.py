@@ -41,7 +41,8 @@ _ETHERNET_MTU: Final = 1500
 _VXLAN_OVERHEAD_BYTES: Final = {4: 50, 6: 70}
 # The kernel turns IPv6 off on a device whose MTU is smaller than this.
 _IPV6_MTU_MIN: Final = 1280
-# The metric of the Service routes with `serves_host` (see `PeerRoutes.sync`). It is below every node's own.
+# The metric of the extra routes to the Service CIDRs that a node with `serves_host` adds (see
+# `PeerRoutes.sync`). It is lower than the metric of any node, so the kernel prefers these routes.
 _HOST_ROUTE_METRIC: Final = 1
 # The value of rp_filter that accepts a packet if any device has a route back to its source.
 _LOOSE_REVERSE_PATH_FILTER: Final = 2
@@ -288,7 +289,7 @@ def _ensure_tunnel_device(
         kernel.delete_link(name)
         # A rootless agent keeps its pod network in a separate network namespace, whose packets pass through
         # slirp4netns. Only then is `source` set, to the tunnel's source address in that namespace.
-        # slirp4netns opens a socket for each source port, so the port is then fixed.
+        # slirp4netns opens a socket for each UDP source port, so the tunnel then sends from a single port.
         source = netns.pod_network.tunnel_source
         vni = vni_of(primary.node_cidr)
         kernel.add_vxlan(

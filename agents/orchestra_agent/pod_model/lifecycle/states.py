@@ -226,7 +226,8 @@ class PodState:
         # For a resize in progress: the pod's generation that requested it, and why its last attempt failed.
         self.resize_generation = 0
         self.resize_error = ""
-        # (CPU request, CPU limit, memory limit) of the pod's cgroup during a resize; otherwise None.
+        # (CPU request, CPU limit, memory limit) of the pod's cgroup during a resize; otherwise None. CPU is
+        # in thousandths of a core, memory is in bytes, and 0 means no limit.
         self.pod_limits: tuple[int, int, int] | None = None
         # The pod's IP addresses. Empty if it shares the node's network.
         self.addresses: tuple[str, ...] = ()

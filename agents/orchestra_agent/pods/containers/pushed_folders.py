@@ -74,7 +74,7 @@ def with_own_copy(
     _, container, run = spec.container.split("/")
     # The directory for this run's writable layer, within the pod's directory on the node.
     layer = directory.layer(container, int(run))
-    # A start that has failed may have left its copy behind.
+    # Remove the previous run's copy, and any copy that a failed attempt to start this run has left behind.
     for old in (directory.layer(container, int(run) - 1), layer):
         remove_tree(old)
     layer.mkdir(parents=True)
@@ -122,7 +122,10 @@ def _rewrite_paths(text: str, app_copy: str, replacement: str) -> str:
 
 
 def _copy_tree(source: str, app_copy: str) -> None:
-    """Copies a directory tree. Hard links would let a program that writes to its files corrupt the image."""
+    """Copies a directory tree.
+
+    It does not use hard links, through which a program that writes to its files would corrupt the image.
+    """
     pending = [(source, app_copy)]
     while pending:
         source_dir, target_dir = pending.pop()

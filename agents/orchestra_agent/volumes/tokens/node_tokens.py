@@ -35,6 +35,7 @@ class NodeTokens:
 
     def __init__(self, identity: NodeIdentity | None = None) -> None:
         self.identity = identity
+        # Each PodTokens adds itself to this set when it starts renewing, and removes itself when it stops.
         self.pods: set[RenewableTokens] = set()
         # By the pod's uid: its offered token, and `identity.state` when the token arrived.
         self._offered: dict[str, tuple[bytes, object]] = {}
@@ -47,7 +48,10 @@ class NodeTokens:
                 del self._offered[next(iter(self._offered))]
 
     def take_offered(self, uid: str, state: object) -> bytes:
-        """Removes and returns a pod's offered token. Returns b"" if there is none, or `state` has changed."""
+        """Removes and returns a pod's offered token, or b"" if there is none.
+
+        `state` is the current `identity.state`. A token that arrived under a different state is discarded.
+        """
         token, offered_in = self._offered.pop(uid, (b"", None))
         return token if offered_in == state else b""
 

@@ -2,16 +2,16 @@
 
 Each node keeps on its disk the last state that it has seen of its PersistentVolumes: its *record*. If the
 master sends an older version or lacks the volume, the node's agent reports its record in `VolumeReport.held`.
-`volumes.py` then applies these functions, which do no I/O.
+`volumes.py` in this package then applies these functions, which do no I/O.
 
 A volume's version, unlike a store revision, can be compared across a restore. It is the tuple of a
-`generation` (how often the data was replaced or moved), a `serial` (how often the list of its copies has
-changed) and the `size`. `advance` increments the version so that it also exceeds `beyond`, and with
-`new_data` begins a new generation.
+`generation` (how often the data was replaced or moved), a `serial` (which rises with changes such as a new
+snapshot) and the `size`. `advance` takes the greater of the volume's version and `beyond`, and increments its
+serial. With `new_data` it also increments the generation.
 
 The annotation COPIES lists a volume's copies: its snapshots, and its *replica*, which is the copy on another
 node that can take over, and has the name REPLICA. It also queues *chores* (`Cleanup`), which are tasks for a
-node. A chore's `keep` is the copy as which the node is to keep its data.
+node. A chore whose `keep` is set tells the node to turn its outdated data into that snapshot or replica.
 
 No data is deleted because of a node's report: data that is superseded is *set aside* as a snapshot whose name
 begins with SET_ASIDE. Only after a restore can a node take a volume over from another node, or recreate a
@@ -39,8 +39,8 @@ from orchestra.objects.volumes.versions import FAILURE, FOUND, VERSION, advance,
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import storage
 
-# For this long after a restore, a node with a newer record can take its volume back. Later, pods have worked
-# on the other node's data for too long, and the reporting node's data is only set aside.
+# For this long after a restore, a node with a newer record can take its volume back from the node that the
+# store names. Later, pods have worked there for too long, and the reporting node's data is only set aside.
 TAKEOVER_NS: Final = 24 * 3600 * NS_PER_SECOND
 # The annotations that are copied from a node's record. They describe the volume's copies and its
 # provisioning.
@@ -102,7 +102,7 @@ def recreated_volume(
     volume.spec.claimRef.namespace = spec.claimRef.namespace
     volume.spec.claimRef.name = spec.claimRef.name
     _copy_record(volume, record)
-    # Only validates the annotation.
+    # This call only validates the annotation COPIES.
     read_copies(volume)
     volume.metadata.annotations[volumes.PROVISIONED_BY] = volumes.PROVISIONER
     volume.metadata.annotations[FOUND] = (
@@ -181,7 +181,10 @@ def adopt_node_record(
 
 
 def _set_aside(volume: storage.PersistentVolume, copies: Copies, node: str, now_ns: int) -> str:
-    """Queues a chore, ahead of all others, that keeps a node's data as a snapshot. Returns its name."""
+    """Queues a chore, ahead of all others, that keeps a node's data as a snapshot.
+
+    Returns the snapshot's name.
+    """
     version = version_of(volume)
     name = f"{SET_ASIDE}{version.generation}-{version.serial}"
     # A `Copy` has a name, a node, a path within the volume's folder, and the Unix time at which it was made.

@@ -61,9 +61,9 @@ class Liveness:
         # In a large cluster, heartbeats are sent less often, so an agent notices later that its master is
         # gone. This is that additional delay, which timeouts for an agent's return have to allow for.
         self.slack_ns = 0
-        # A node's "lease" is how long its agent may keep running pods that must never run twice without
-        # reaching a master. A large cluster adds up to this much to `ControllerSettings.node_lease_ms`,
-        # because its agents need longer to reach a new leader.
+        # An agent that reaches no master for the length of its "lease" kills the pods that must never run
+        # twice at once, such as those of StatefulSets. The length is `ControllerSettings.node_lease_ms`. A
+        # large cluster adds up to this much to it, because its agents need longer to reach a new leader.
         self.lease_extension_ns = 0
         # Whether all masters had been shut down cleanly before this master became the leader. The controller
         # that copies volumes then assumes that a node which has not connected was shut down, and not crashed.
@@ -148,7 +148,10 @@ class Liveness:
         return sum(state.connected for state in self._states.values())
 
     def subscribe(self, callback: Callable[[str], None]) -> Callable[[], None]:
-        """Calls `callback` with the node's name after each change. Returns a function that unsubscribes."""
+        """Calls `callback` with the node's name after each change, except by `heartbeat` and `forget`.
+
+        Returns a function that unsubscribes.
+        """
         self._subscribers.append(callback)
 
         def unsubscribe() -> None:

@@ -83,8 +83,9 @@ def _scheduling_inputs(node: core.Node) -> object:
 
 
 class VolumeCopiesReconciler:
-    """Carries out the planned steps of each volume. The keys are volume names, with or without the suffix.
+    """Carries out the planned steps of each volume.
 
+    A queue key is a volume's name, followed by "/status" if the status annotations are to be reconciled.
     `why_unplaced` returns the scheduler's reason why some pods do not fit on a node.
     """
 
@@ -115,7 +116,7 @@ class VolumeCopiesReconciler:
         return [volume.metadata.name for volume in self._volumes.list()]
 
     def _notify(self, *names: str) -> None:
-        """Queues volumes, and makes their running copies check whether they are still valid."""
+        """Queues volumes, and makes `_run` check whether the steps that it runs for them are still valid."""
         for name in names:
             self.queue.add(name)
             if memory := self._memories.get(name):
@@ -164,7 +165,8 @@ class VolumeCopiesReconciler:
                 live.metadata.annotations.pop(name, None)
                 if value:
                     live.metadata.annotations[name] = value
-            # Increment the volume's version annotation, which orders its states even across a store restore.
+            # Increment the annotation that counts the changes of this PersistentVolume. Unlike the
+            # resourceVersion, it can be compared with a node's after the store is restored from a backup.
             advance(live)
 
         if any(stored.get(name, "") != value for name, value in wanted.items()):
@@ -188,7 +190,7 @@ class VolumeCopiesReconciler:
             or COPIES in observed.volume.metadata.annotations
             or move_groups.task_to_join(observed)
         ):
-            # The volume has no copies, no task, and is not part of another volume's move.
+            # The volume is gone, or it is not replicated, has no record, and joins no other volume's move.
             self._memories.pop(name, None)
             return DONE
         if key != name:
@@ -217,8 +219,8 @@ class VolumeCopiesReconciler:
                 await self._write(observed, step.on_success(results[-1]))
                 memory.failures.pop(step.job, None)
                 if step.job == replicas.JOB:
-                    # Remember when this replication has ended and begun. Its receiver is no longer one of the
-                    # `full_nodes`, which had no disk space for the replica.
+                    # Remember when this replication has ended and begun. The last node has received the data,
+                    # so it is removed from `full_nodes`, the nodes that had no disk space for the replica.
                     memory.replicated_ns = self._context.clock.monotonic_ns()
                     memory.replication_begun_ns = observed.now_ns
                     memory.full_nodes.discard(step.nodes[-1])
@@ -230,7 +232,8 @@ class VolumeCopiesReconciler:
     ) -> None:
         """Runs a step's commands, and appends their results to `results`.
 
-        It ends early when a command fails, the volume's record changes, or a node is lost.
+        It ends early when a command fails, `_step_precondition` changes, or the agent of one of the step's
+        nodes disconnects.
         """
         name = observed.volume.metadata.name
 
@@ -269,7 +272,7 @@ class VolumeCopiesReconciler:
     async def _write(self, observed: VolumeObserved, write: Write) -> None:
         """Stores a changed record, and records its events. Raises: Conflict if the volume has changed."""
         name = observed.volume.metadata.name
-        # The volume's record before the write.
+        # The volume's record before the write. `write.copies` is the new record.
         before = observed.copies()
         if write.copies == before:
             return
@@ -280,8 +283,8 @@ class VolumeCopiesReconciler:
             write.apply(live)
 
         if before.task and before.task.stage == INSTALLING:
-            # In this stage the task replaces the volume's data with a copy. So the replica is outdated, just
-            # as when a pod has ended.
+            # In this stage the task replaces the volume's data with a copy. Setting `pod_ended_ns` marks the
+            # replica as outdated, until a replication that began after this time has succeeded.
             self._memories.setdefault(name, VolumeMemory()).pod_ended_ns = observed.now_ns
         volume = await self._writes.mutate(name, observed.volume, change)
         memory = self._memories.setdefault(name, VolumeMemory())

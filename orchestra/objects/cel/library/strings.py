@@ -1,8 +1,8 @@
 """CEL's string functions, including the searches with regular expressions ("patterns").
 
-Indexes count characters, not bytes. At the end, `function` declares `name(a, b)` and `method` declares
-`a.name(b)`. Each takes the CEL name, the parameter types, the result type, the implementation and optionally
-a function that computes the cost from the CEL arguments.
+Indexes count characters, not bytes. In the table `OVERLOADS`, `function` declares `name(a, b)` and `method`
+declares `a.name(b)`. Each takes the CEL name, the parameter types, the result type, the implementation and
+optionally a function that computes the cost from the CEL arguments.
 
 An implementation's first argument, `run`, is the state of the evaluation. It limits Kubernetes' "cost", and
 also "work", our own measure that approximates running time. `run.charge_work` spends an estimated amount of
@@ -88,7 +88,7 @@ def _join(run: EvalRun, items: Sequence[Any], separator: str = "") -> str:
         if type(item) is not str:
             raise EvalError(f"join: invalid input: {format_for_error(item)}")
     length = sum(map(len, items)) + len(separator) * max(len(items) - 1, 0)
-    # Every call has already been charged 1.
+    # Subtract the cost of 1 that the evaluator charges for every function call.
     run.charge_cost(scan_cost_of(2 * length) - 1)
     return separator.join(items)
 

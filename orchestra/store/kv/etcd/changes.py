@@ -29,9 +29,9 @@ OPEN_SECONDS: Final = 3.0
 class ChangeStream:
     """The events of all keys from `next_revision` on, for one reader.
 
-    A broken stream is resumed without gaps or duplicates, at another etcd member if there is one. Cancelling
-    a read loses no event. It buffers at most one response of etcd (about 1.5 MiB of values, plus the values
-    that they replaced) and one incomplete revision.
+    A broken gRPC call is resumed without gaps or duplicates, at another etcd member if there is one.
+    Cancelling a read loses no event. It buffers at most one response of etcd (about 1.5 MiB of values, plus
+    the values that they replaced) and one incomplete revision.
 
     on_header: called with the header of each response.
     """
@@ -64,19 +64,19 @@ class ChangeStream:
         await self._retry(self._confirm_open)
 
     async def read(self) -> Sequence[Event]:
-        """Returns all events of the next one or more revisions, or nothing once the stream is closed.
+        """Returns all events of the next one or more revisions, or nothing after `close`.
 
-        Raises: Compacted if etcd no longer has them; StoreUnavailable if the store is closed.
+        Raises: Compacted if etcd no longer has them; StoreUnavailable if the EtcdConnection was closed.
         """
         return await self._retry(self._receive) or ()
 
     async def _retry(self, step: Callable[[], Awaitable[Answer | None]]) -> Answer | None:
-        """Repeats a step until its result is truthy, and opens a new stream whenever one breaks.
+        """Repeats a step until its result is truthy, and opens a new gRPC call whenever one breaks.
 
-        Returns None if this stream is closed.
+        Returns None after `close`.
         """
         while not self._closed.is_set():
-            # This raises StoreUnavailable if the store is closed.
+            # This raises StoreUnavailable if the EtcdConnection was closed.
             self._connection.check_open()
             try:
                 if self._call is None:
@@ -97,7 +97,7 @@ class ChangeStream:
         return None
 
     async def _confirm_open(self) -> bool:
-        """The step for `open`. It has nothing to do, because `_retry` opens the stream before each step."""
+        """The step for `open`. It has nothing to do, because `_retry` first ensures that a call is open."""
         return True
 
     async def _open(self) -> None:

@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.isolation.user_namespaces import UserNamespace
     from orchestra_agent.runtime.spawner.protocol import OpenRequest
 
-# This environment variable holds the pid of a spawner that has its own mount namespace already. It survives
-# that exec.
+# This environment variable holds the pid of a spawner that has its own mount namespace already. Unlike a
+# Python variable, it survives when a starting spawner executes itself again.
 _OWN_MOUNTS_VARIABLE = "ORCHESTRA_SPAWNER_WITH_OWN_MOUNTS"
 # (name in /proc/PID/ns, CLONE_NEW* flag) of each kind of namespace that a pod's containers share.
 _ALL_KINDS = [("uts", syscalls.CLONE_NEWUTS), ("ipc", syscalls.CLONE_NEWIPC), ("net", syscalls.CLONE_NEWNET)]
@@ -31,9 +31,10 @@ _ALL_KINDS = [("uts", syscalls.CLONE_NEWUTS), ("ipc", syscalls.CLONE_NEWIPC), ("
 def enter_own() -> None:
     """Gives the spawner a mount namespace, so that its mounts do not appear on the host, and end with it.
 
-    An ordinary user needs a user namespace for that, in which it is root. From there, setns(2) can only
-    return to namespaces of that user namespace, so the spawner gets a PID namespace too. This process then
-    exits, and its child continues as the spawner. Raises: OSError.
+    An ordinary user needs a user namespace for that, in which it is root. The spawner then gets a new PID
+    namespace too. It must return to its own PID namespace after each fork into another, and setns(2) allows
+    that only if its user namespace owns it. For an ordinary user, this process exits, and its child continues
+    as the spawner. Raises: OSError.
     """
     # `is_host_root` is false for a process that is root only in a user namespace.
     if os.geteuid() == 0 and (syscalls.is_host_root() or _can_return()):
@@ -97,7 +98,7 @@ class SpareNamespaces:
     """Namespaces that are created in advance for the next pod with its own network, to save a millisecond."""
 
     def __init__(self) -> None:
-        # Whether any pod has needed such namespaces so far.
+        # Whether `take` was ever called. Until then, no namespaces are created in advance.
         self._is_wanted = False
         self._made: list[tuple[int, int]] = []
 
@@ -131,7 +132,8 @@ def make_shared(
     kinds = [kind for kind, wanted in zip(_ALL_KINDS, is_own, strict=True) if wanted]
     if not kinds:
         return []
-    # Only the host's root can do this without a fork: root in a user namespace could not return afterwards.
+    # Only the host's root can do this without a fork. Root in a user namespace could not return to the
+    # host's namespaces afterwards.
     if users is None and syscalls.is_host_root():
         return _make_in_process(kinds, request, spare.take() if kinds == _ALL_KINDS else [])
     return _make_by_fork(kinds, request, users)

@@ -131,7 +131,7 @@ class DaemonNodePlan:
     remove: tuple[core.Pod, ...] = ()
     # The pods that the selector no longer matches. They lose their owner reference.
     release: tuple[core.Pod, ...] = ()
-    # The pods whose Ready condition has a time in the future, due to clock skew. That time is reset.
+    # The pods whose Ready condition has a time in the future, due to clock skew. It is reset to the present.
     reset_ready: tuple[core.Pod, ...] = ()
     # The available old pod that a rolling update replaces when it is this node's turn.
     outdated: core.Pod | None = None
