@@ -7,7 +7,7 @@ The store's `machine` is its Raft state machine, which holds the keys and leases
 
 The functions `range_of`, `put_of`, `delete_of` and `txn_of` convert etcd's requests to the store's types. An
 encoded response is the encoded header field followed by the other encoded fields. Large responses are built
-in a thread. They are built one at a time, because their calls all name the same queue, "encoding".
+in a thread, one at a time: every call of `compute_in_thread` here waits in the same queue, "encoding".
 """
 
 from collections.abc import Iterable
@@ -79,7 +79,7 @@ class KvService:
             elif isinstance(each, Range) and each.revision > 0:
                 # The RBAC permission for this read names the namespace that the keys belong to.
                 right = right_to("get", each.key, each.range_end)
-                # This is 0 if the caller may read the revision, and else the one that created the namespace.
+                # This is 0 if the read is allowed, and else the revision that created the namespace.
                 if created := await first_readable_revision(self._store, right, each.revision):
                     raise Compacted(created)
 
@@ -139,7 +139,8 @@ class KvService:
 
         Its writes skip admission, so `rules.py` lets only a cluster-admin write objects in a transaction.
         """
-        # Before the first compaction the store has 0 here, while etcd has -1 (NEVER_COMPACTED).
+        # `txn_of` needs the compact revision to treat reads at negative revisions as etcd does. Before the
+        # first compaction the store has 0 here, while etcd has -1 (NEVER_COMPACTED).
         compacted = self._store.machine.compact_revision or NEVER_COMPACTED
         txn = txn_of(decode_request(pb.TxnRequest, data), compacted)
         check_size(data)

@@ -1,9 +1,9 @@
 """The flags of `orchestra master` for unattended node reboots, pod rebalancing, and the node autoscaler.
 
-The node autoscaler runs a user's program, the provider, to add and remove machines. A "shape" is a type of
-machine that the provider can add, like a node group. It is "removable" if its entry in the file of shapes
-allows the autoscaler to drain and remove unneeded nodes. `master_flags.py` includes these flags. The
-parameter `options` has an attribute with the value of each flag.
+That command runs a control plane server. The node autoscaler runs a user's program, the provider, to add and
+remove machines. A "shape" is a type of machine that the provider can add, like a node group. It is
+"removable" if its entry in the file of shapes allows the autoscaler to drain and remove unneeded nodes.
+`master_flags.py` includes these flags. The parameter `options` has an attribute with the value of each flag.
 """
 
 import os

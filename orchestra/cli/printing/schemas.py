@@ -17,7 +17,7 @@ _WIDTH = 80
 def explain_schema(
     root: JsonSchema, common_fields: JsonSchema, path: Sequence[str], *, recursive: bool
 ) -> list[str]:
-    """Returns the lines about the field at `path`, which follow the kind's group, name and version.
+    """Returns the lines about the field at `path`. The caller prints a header about the kind above them.
 
     `common_fields` has the schemas of the fields that every object has: apiVersion, kind and metadata.
 

@@ -1,8 +1,8 @@
 """Prints what a command has changed, such as `deployment.apps/web scaled`, and interprets --dry-run and -o.
 
 Every verb (a subcommand, such as `orchestra scale`) that writes objects creates one ChangePrinter, reports
-each change to it, and calls `finish`. The `Session` has the command's parsed flags (`options`), its client,
-and its output.
+each change to it, and calls `finish`. The `Session` has the command's parsed flags (`options`), the server
+and namespace to use (`settings`), its client, and its output.
 """
 
 from orchestra.base.errors import UsageError

@@ -34,7 +34,7 @@ _LINK_NOTICE: Final = "The link signs one browser in as {user}, within 15 minute
 
 
 def _validated_page_url(url: str) -> str:
-    """Checks that --url cannot leak the session on the network, and returns it with a final slash.
+    """Checks that --url does not expose the browser's token to the network. Returns it with a final slash.
 
     Raises: UsageError.
     """

@@ -64,6 +64,7 @@ async def wait_for_route(
     It connects to `address`, by default the first address in the Ingress's status. Raises: ApiError.
     """
     now = asyncio.get_running_loop().time
+    # The pause between requests doubles from about 10 ms up to 250 ms.
     backoff = Backoff(10, 250)
     metadata = ingress.metadata
     began = now()

@@ -1,12 +1,12 @@
 """`Edge`: the state that the controllers of Ingresses, Gateways and TLS certificates share.
 
-It exists only in the leader, the master that runs the controllers. They put HTTP routing rules ("routes")
-into `Edge.table`, and `Edge.run` sends the changes of that table to the nodes that run the HTTP proxy.
-`loader.py` creates the Edge.
+It exists only in the leader, the master (control plane server) that runs the controllers. They put HTTP
+routing rules ("routes") into `Edge.table`, and `Edge.run` sends the changes of that table to the agent
+(kubelet) of each node that runs the HTTP proxy. `loader.py` creates the Edge.
 
 Terms from `routes_v1.proto`: a front is a port on which the proxies listen. A piece is the unit in which the
 table is sent: one front, one host with its rules, or one certificate. A source is the object that defines a
-route, named KIND/NAMESPACE/NAME.
+route, named KIND/NAMESPACE/NAME. The table merges the routes of all sources into pieces.
 """
 
 import asyncio
@@ -64,10 +64,11 @@ class Edge:
         # Connects the table to the agents' sessions, their gRPC streams to this master. Each session has an
         # outbox: its queue of updates.
         self._feed = feed
-        # Which nodes serve these fronts (`proxies.front_status()`) may have changed. None stands for all.
+        # Called with the names of the fronts that may now be served by different nodes (see
+        # `proxies.front_status`). None stands for all fronts.
         self.front_status_changed: CallbackSignal[[Collection[str] | None]] = CallbackSignal()
-        # The conflicts that this source has lost to others, or the reason why a proxy has refused this source
-        # or certificate, have changed.
+        # Called with the name of a source whose conflicts with other sources have changed, or with the name
+        # of a source or certificate when a proxy's reason for refusing it has changed.
         self.rejections_changed: CallbackSignal[[str]] = CallbackSignal()
         self._has_changes = asyncio.Event()
         self._is_flushed = asyncio.Event()
@@ -140,7 +141,7 @@ class Edge:
         for change in changes:
             key = change.key
             update = _encode_update(change)
-            # The key of a certificate or a front has two elements, and that of a host has three.
+            # A key is ("certificate", NAME), ("front", NAME), or for a host a `HostKey` with three elements.
             is_certificate = len(key) == 2 and key[0] == "certificate"
             sent = self._sent_certificates if is_certificate else self._sent_hosts_and_fronts
             if change.removed and sent.pop(key, None) is not None:

@@ -49,7 +49,7 @@ class ScalingInput:
     pods: Iterable[core.Pod]
     # How long a drain or a removal may take.
     timeout_seconds: float = 600
-    # By shape name: the open orders and the provider's recent failures.
+    # By shape name: the ordered nodes that are not usable yet, and the provider's recent failures.
     records: Mapping[str, ShapeRecord] = field(default_factory=dict)
     # The names of the nodes that the last plan found unneeded.
     unneeded: Collection[str] = ()
@@ -89,8 +89,8 @@ class ScalingPlan:
     unneeded: set[str] = field(default_factory=set)
     # The nodes that must be kept for another reason than their load, with that reason.
     kept: dict[str, str] = field(default_factory=dict)
-    # By node: the step that its removal has now reached (see `state.py`), which is stored in an annotation,
-    # and the reason. The step "" cancels the removal.
+    # By node: the stage that its removal has now reached ("draining", "removing" or "removed"), which is
+    # stored in an annotation, and the reason. The stage "" cancels the removal.
     stages: dict[str, tuple[str, str]] = field(default_factory=dict)
     evict: list[core.Pod] = field(default_factory=list)
     # By shape: the drained nodes that the provider may now remove.
@@ -121,7 +121,8 @@ class ClusterModel:
         self._of_owner: dict[str, list[bytes]] = {}
         # The number of movable pods on each node.
         self.movable_count: Counter[str] = Counter()
-        # The nodes on which the plan has placed a pod.
+        # The nodes that pods are going to use: `fill` adds the nominated nodes of pending pods, and the
+        # callers of `place` add the nodes that they choose.
         self.needed: set[str] = set()
         self._cluster = cluster
         # Finds the NetworkPolicies that select a pod, which then needs a node that enforces policies.
@@ -194,7 +195,7 @@ class ClusterModel:
         self.view.place(pod.metadata.uid, node, shape_of(pod))
 
     def set_cordon(self, name: str, *, is_cordoned: bool) -> None:
-        """Cordons or uncordons a real node, in the model only."""
+        """Cordons or uncordons one of the cluster's existing nodes, in the model only."""
         node = copy_of(self.nodes[name])
         node.spec.unschedulable = is_cordoned
         for taint in [each for each in node.spec.taints if each.key == UNSCHEDULABLE_TAINT]:

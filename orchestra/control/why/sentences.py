@@ -1,11 +1,12 @@
-"""Words the results of `orchestra why` as sentences, for the CLI and for the masters' API.
+"""Words the results of `orchestra why` as sentences, for the CLI and for the API server.
 
 That command explains why pods get no node, and suggests changes that would help.
 
 An `answer` explains the scheduling of its `subject`, a pod or a workload, by the example of one pod. Its
 `nodes` are sorted so that, if the pod fits nowhere, the first is the *nearest*: the node that comes closest
 to fitting. Its `holds` are the reasons that keep the pod off all nodes, such as a scheduling gate. An
-`Advice` is a set of changes that would help, with its simulated outcome.
+`Advice` is a set of changes that would help. Its `outcome` is the result of simulating the scheduler after
+these changes, and `outcome.placements` has the node that each pod gets there.
 """
 
 from orchestra.control.scheduling.advice.changes import commands_of
@@ -41,7 +42,8 @@ def describe_advice(answer: SchedulingExplanation, advice: Advice, namespace: st
         effect = f"{outcome.placed} of {replicas} pods have a node"
     subject = answer.subject
     # An `edit` of the pod template starts a rollout if the workload has rolling updates (`rolls`). Its pods
-    # of the current template (`placed`) and of older ones (`outdated`) then still take up room.
+    # of the current template (`subject.placed`) and of older ones (`outdated`) take up room until they are
+    # replaced. The simulation includes that, and the sentence says so.
     if subject.rolls and (subject.placed or subject.outdated) and any(each.edit for each in advice.changes):
         effect += ", also during the rollout"
     victims = [name for each in outcome.placements for name in each.victims]

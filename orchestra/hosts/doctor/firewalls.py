@@ -4,8 +4,8 @@
 hosts) use it to explain why pods or other hosts cannot reach a machine. It reads the text of the rules with
 heuristics, and does not evaluate them.
 
-A RolePort is a port on which a master or a node listens. WEB_PORTS are the ports 80 and 443, on which a node
-serves Ingresses and Gateways.
+A RolePort is a port on which a master (control plane server) or a node listens. WEB_PORTS are the ports 80
+and 443, on which a node serves Ingresses and Gateways.
 """
 
 import re

@@ -2,7 +2,8 @@
 
 `orchestra service install ROLE` writes one of them, where the role is "master" (the control plane server) or
 "agent" (the node daemon, like the kubelet). Without systemd, `orchestra service supervise` runs the role's
-process as its child, and restarts it when it exits or hangs.
+process as its child, and restarts it when it exits or hangs. OpenRC runs that command directly, and cron
+through `orchestra service start`.
 
 In this module, `program` is the absolute path of the `orchestra` executable that the service runs. A `layout`
 has the service's `role`, its `name` (such as orchestra-agent), and the path of the YAML file with its flags

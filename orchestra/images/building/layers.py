@@ -31,7 +31,7 @@ from orchestra.images.workspace import BuildWorkspace
 
 # Files of this size or more go into other layers than smaller files.
 _LARGE_BYTES: Final = 1 << 18
-# The most layers for small files, and for large files.
+# Small files are spread over at most this many layers, and large files over as many again.
 _GROUPS: Final = 16
 _CACHE_ENTRIES_MAX: Final = 1000
 # Every file in a layer gets this time, 1980-01-02. Zip files, and so some programs, allow no earlier year.
@@ -61,7 +61,8 @@ def split_into_layers(entries: Sequence[FileEntry]) -> list[list[FileEntry]]:
         for each in entries
         if each.name not in parents
     ]
-    # A few small files share one layer. Each counts 4 KiB extra, for the cost of creating it on the node.
+    # If the small files total less than 1 MiB, they share one layer. Each counts 4 KiB extra, for the cost of
+    # creating it on the node.
     are_few = sum(size + 4096 for _, size in sized if size < _LARGE_BYTES) < 4 * _LARGE_BYTES
     groups = defaultdict(list)
     for each, size in sized:

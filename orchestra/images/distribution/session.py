@@ -3,10 +3,11 @@
 `client.py` builds the requests of the OCI distribution protocol on it. A scope is the access that a request
 needs, in the syntax of the registry token protocol, such as "repository:library/nginx:pull".
 
-An endpoint is one server of a registry. If it is a mirror, its `namespace` is the registry that it stands in
-for. Its `socket` is the path of a Unix socket to use instead of the URL's host, and `redirects` says whether
-its redirects are followed. An endpoint that is `in_cluster` is served by the cluster itself, such as the
-registry that is built into the masters (the control plane servers).
+An endpoint is one server of a registry, and its `url` is the root of the API, such as https://ghcr.io/v2. If
+it is a mirror, its `namespace` is the registry that it stands in for. Its `socket` is the path of a Unix
+socket to use instead of the URL's host. `redirects` says whether its redirects are followed, and `verifies`
+whether TLS certificates are verified. An endpoint that is `in_cluster` is served by the cluster itself, such
+as the registry that is built into the masters (the control plane servers).
 """
 
 import asyncio
@@ -106,8 +107,8 @@ class RegistrySession:
     ) -> aiohttp.ClientResponse:
         """Returns the final answer to a request, after any retries, logins and redirects.
 
-        `scope` is None for a request to a token server. Its credentials are then dropped if it is redirected
-        to another domain.
+        `scope` is None for a request to a token server. If such a request is redirected to another domain,
+        its headers and body are dropped, because they contain the credentials.
         """
         retries = Retries(is_last=self._is_last and repeats)
         redirects = 0
@@ -329,7 +330,8 @@ def _context(tls: Tls, verifies: bool) -> ssl.SSLContext:
     context = client_context.__wrapped__(tls)
     context.set_alpn_protocols(["http/1.1"])
     if tls.authorities and not tls.server_name:
-        # A registry with a private certificate authority may keep its blobs in a public object store.
+        # A registry with a private certificate authority may keep its blobs in a public object store. The
+        # masters' registry, for which `server_name` is set, is verified against `tls.authorities` alone.
         context.load_default_certs()
     if not verifies:
         context.check_hostname = False

@@ -7,8 +7,8 @@ The StatefulSet controller gives its pods the annotation AT_MOST_ONE, which has 
 
 - "true": the pod runs only while its node's agent holds a lease, which each heartbeat that the master
   confirms renews. When the lease expires, the agent stops the pod. The master replaces the pod only after
-  that. It counts the lease's duration from the moment at which it lost the node, which is later than the
-  last renewal, and allows for clock drift.
+  that. It counts the lease's duration from the moment at which it lost the node (the agent's connection
+  closed), which is later than the last renewal, and allows for clock drift.
 - "pinned": the pod's data is on one node, so it could not run elsewhere. It needs no lease, and keeps running
   without masters. It is replaced only after its agent has reported that it has terminated.
 - "false": the pod is not fenced.

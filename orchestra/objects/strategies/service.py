@@ -260,7 +260,11 @@ def _keep_load_balancer(new: core.Service, old: core.Service) -> None:
 
 
 def _keep_node_ports(new: core.ServiceSpec, old: core.ServiceSpec) -> None:
-    """Keeps the node ports that an update omits, and clears them if the new type has no node ports."""
+    """Keeps the node ports that an update omits, and clears the fields that the new spec cannot have.
+
+    These are the node ports and externalTrafficPolicy. They are not cleared if the update gives them new
+    values.
+    """
     had_node_ports = old.type in NODE_PORT_TYPES
     has_node_ports = new.type in NODE_PORT_TYPES
     requested = {port.nodePort for port in new.ports if port.nodePort}

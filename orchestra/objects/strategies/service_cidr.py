@@ -61,9 +61,10 @@ class ServiceCIDRStrategy(Strategy[networking.ServiceCIDR]):
         )
 
     def prepare_update(self, new: networking.ServiceCIDR, old: networking.ServiceCIDR, now_ns: int) -> None:
-        """Keeps the default ServiceCIDR's pod ranges and DNS domain, and records a replaced pool.
+        """Restores omitted annotations of the default ServiceCIDR, and records a replaced pool.
 
-        FORMER_POOL identifies the addresses that Services still hold from an earlier load balancer pool.
+        The pod ranges and the DNS domain keep their old values if the update lacks them. FORMER_POOL
+        identifies the addresses that Services still hold from an earlier load balancer pool.
         """
         for key in (ranges.POD_CIDRS, ranges.DOMAIN):
             if old.metadata.name == ranges.KUBERNETES and key not in new.metadata.annotations:

@@ -1,8 +1,8 @@
 """Wraps the key-value store for the code that stores API objects, with deadlines, API errors and fencing.
 
-A guard is a comparison that `GuardedStore` adds to every transaction. The controllers run on one elected
-master, the leader. They write with guards that hold only while their master is the leader, so that the late
-writes of a deposed leader fail.
+A guard is a comparison that `GuardedStore` adds to every write. The controllers run on one elected master
+(control plane server), the leader. They write with guards that hold only while their master is the leader, so
+that the late writes of a deposed leader fail.
 
 Code that uses the key-value store directly, such as a watch, converts its errors with `as_api_errors`.
 """

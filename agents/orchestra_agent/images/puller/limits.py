@@ -8,10 +8,11 @@ from typing import Final
 
 from orchestra.base.errors import OrchestraError
 
-# The limit of overlayfs, and therefore of containerd. Docker builds images of at most 127 layers.
+# The most layers of an image. This is the limit of overlayfs, and therefore of containerd. Docker builds
+# images of at most 127 layers.
 LAYERS_MAX: Final = 500
 # The mount options of an overlay name all layers, and must fit into one memory page. In an image with more
-# layers, the lowest layers are merged into one directory.
+# layers than this, the lowest layers are merged into one directory.
 MOUNTED_LAYERS_MAX: Final = 200
 LAYER_BYTES_MAX: Final = 128 << 30
 # A layer may unpack to this many bytes, plus `_EXPANSION_MAX` times its compressed size.

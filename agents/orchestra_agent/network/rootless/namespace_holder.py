@@ -1,16 +1,16 @@
 """The helper process `orchestra-net`, which holds the namespaces of a non-root user's pod network.
 
-The user's agents of one cluster share a user namespace and a network namespace. The first agent starts this
-program from this package's `setup.py`. The program keeps slirp4netns (the "uplink") running, which connects
-the network namespace to the machine's network, and it sends the file descriptors of both namespaces to each
-agent that connects.
+An agent is a node's kubelet. The user's agents of one cluster share a user namespace and a network namespace.
+The first agent starts this program from this package's `setup.py`. The program keeps slirp4netns (the
+"uplink") running, which connects the network namespace to the machine's network, and it sends the file
+descriptors of both namespaces to each agent that connects.
 
 It exits when the last connection is closed. Each agent's spawner, the process that is the parent of its
 containers and that outlives the agent, inherits that connection. So pods keep their network while agents
 restart.
 
 Arguments: the file descriptor of a listening Unix socket, that of the network namespace, and optionally the
-word `tunnel` if the VXLAN port has to be forwarded.
+word `tunnel`, which makes slirp4netns forward the UDP port of the nodes' VXLAN tunnel into the namespace.
 """
 
 import contextlib
@@ -118,8 +118,8 @@ def main() -> None:
     if os.fork():
         os._exit(0)
     # An API server on this machine trusts local connections from its own user, but not from a process that is
-    # marked ("tagged") as relaying the connections of others. slirp4netns inherits the mark, so that the
-    # connections of pods get no such trust.
+    # marked ("tagged") as relaying the connections of others. The mark is a lowered resource limit, which
+    # slirp4netns inherits, so that the connections of pods get no such trust.
     process_tags.tag_as_relay(is_relay=True)
     # slirp4netns needs a socket for each connection.
     raise_open_files_limit()

@@ -1,9 +1,9 @@
 """Makes the machine's firewall accept pods' packets if possible, and tests whether they really pass.
 
-The agent can add rules only to iptables, which Docker and ufw use. To detect drops by any other firewall, it
-creates two temporary network namespaces, connects them like pods, and sends real packets. `NodeNetwork` runs
-this check when it creates the pod network and in the background, and reports the result in the Node condition
-PodNetwork.
+The agent (the node's kubelet) can add rules only to iptables, which Docker and ufw use. To detect drops by
+any other firewall, it creates two temporary network namespaces, connects them like pods, and sends real
+packets. `NodeNetwork` runs this check when it creates the pod network and in the background, and reports the
+result in the Node condition PodNetwork.
 
 The *layout* has the node's address ranges and device names. Each of its `families` describes one IP version,
 with the node's pod CIDR (`node_cidr`) and the node's own address in it (`gateway`). A pod number is the
@@ -43,8 +43,9 @@ _DEBOUNCE_SECONDS: Final = 0.5
 class FirewallMonitor:
     """Repeats the check when another program changes its rules. Calls `on_change` when `problem` changes.
 
-    `pods` manages the network devices of the node's pods. Its `pool` hands out their addresses, and its
-    `rules` are the agent's own nftables rules.
+    `pods` manages the network devices of the node's pods, and its `device_lock` is held for every change to
+    them. Its `pool` hands out the pods' addresses, and its `rules` are the agent's own nftables rules. Its
+    `layout` is None while the node has no pod network.
     """
 
     def __init__(self, pods: PodLinks, on_change: Callable[[], None]) -> None:
@@ -151,7 +152,7 @@ def _has_foreign_rules(layout: NetworkLayout) -> bool:
 
 
 def find_dropped_traffic(layout: NetworkLayout, pod_numbers: Sequence[int]) -> str:
-    """Sends UDP datagrams as two pods would. Returns a message about the first kind that is dropped, or "".
+    """Sends UDP datagrams as two pods would. Returns a message about the first dropped traffic, or "".
 
     `pod_numbers` are two pod numbers that are not in use. The call blocks. Raises: OSError.
     """

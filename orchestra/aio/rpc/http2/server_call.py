@@ -7,6 +7,7 @@ responses and the status.
 A Context has the same role as grpc.aio's ServicerContext. A Method has the handler of one gRPC method, and
 the functions that `decode` its requests and `encode` its responses. ServerState has the limits and the open
 calls of the whole server. The connection's `sender` queues the outgoing frames, and does the flow control.
+The "caller" is the gRPC client, and a "block" is a list of HTTP/2 headers, encoded with HPACK.
 """
 
 import asyncio
@@ -151,7 +152,11 @@ class ServerCall:
         self.task = asyncio.Task(run(message), loop=self.connection.loop, name=self.request_headers.path)
 
     def expire_if_incomplete(self) -> None:
-        """Fails a call that has been open for a long time, and whose single request is still incomplete."""
+        """Fails the call if its single request is still incomplete.
+
+        The connection checks its streams periodically, and calls this for each that was already open at the
+        previous check.
+        """
         if self.task is None:
             self.fail(Code.DEADLINE_EXCEEDED, "the request did not end in time")
 

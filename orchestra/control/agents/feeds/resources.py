@@ -63,7 +63,10 @@ class ResourceFeed:
             self._send(session)
 
     def record_heartbeat(self, session: AgentSession, heartbeat: agent.Heartbeat) -> None:
-        """Records the free space of a node's data directory, unless its agent has no disk to measure."""
+        """Records the free space of a node's data directory.
+
+        From an agent that does not support NodeResources, 0 counts as no measurement, not as a full disk.
+        """
         if heartbeat.disk_free_bytes or session.follows_resources:
             self.capacity.record_free_bytes(session.node, heartbeat.disk_free_bytes)
 

@@ -2,11 +2,13 @@
 
 `routing.py` calls `translate`. It reads only its arguments, so a large Ingress can be translated in a thread.
 
-The route table merges the routes of all objects. A source is its name for the object that defines a route,
-and a front is a port on which the proxies listen. A `HostKey` is a host name on one front, and a `HostPart`
-has one source's rules and certificate name for it. A rule forwards a request to `backends`, sends a
-`redirect`, or sends a fixed response (`answer`). Where it changes the path, `whole` is the complete new path,
-and `template` is the same with $1 to $9 for the groups of the rule's pattern (regular expression).
+The route table merges the routes of all objects. A source is an object that defines routes, such as this
+Ingress, and a front is a port on which the proxies listen. A `HostKey` is a host name on one front, and a
+`HostPart` has one source's rules and certificate name for that host. An empty `Match` matches every path.
+
+A rule forwards a request to `backends` after applying its `filters`, sends a `redirect`, or sends a fixed
+response (`answer`). Where it changes the path, `whole` is the complete new path, and `template` is the same
+with $1 to $9 for the groups of the rule's pattern (regular expression).
 
 A rule's rank is the sort key for its precedence. Its tier is the first criterion: ROUTE (ordinary rules)
 comes before DEFAULT (fallbacks), and that before LAST. An Ingress is "refused" if it is too large, or has an
@@ -193,6 +195,7 @@ class _Translator:
             self._source,
             created=self._metadata.creationTimestamp.seconds,
             hosts=hosts,
+            # An Ingress defines no fronts. It only uses the nodes' ports 80 and 443.
             fronts=(),
             certificates=list(used.values()),
         )
@@ -217,6 +220,7 @@ class _Translator:
                 # If the Ingress has rules for a less specific host, a default backend here would hide them.
                 if host and hosts.isdisjoint({"", f"*.{host.partition('.')[2]}"} - {host}):
                     rules[host].append(_Unranked(rule, Tier.DEFAULT))
+            # For all other hosts, the default backend of an Ingress without rules takes precedence.
             rules.setdefault("", []).append(_Unranked(rule, Tier.LAST if hosts else Tier.DEFAULT))
         if not self._settings.refusals:
             for host in sorted(hosts):
@@ -286,8 +290,8 @@ class _Translator:
         rule = routes.Rule(source=self._source, path=match)
         settings = self._settings
         if settings.refusals:
-            # The rule is kept, because a rule with a shorter path may lead to the same application, which
-            # would then be unprotected.
+            # The path keeps a rule. Otherwise its requests could match a rule with a shorter path, and reach
+            # the same application without the protection that the annotation asks for.
             rule.answer.status = 503
             rule.answer.text = "The Ingress for this path is refused: see its events.\n"
         elif (url := settings.redirect) is not None:
@@ -320,10 +324,10 @@ class _Translator:
         return rule
 
     def _port(self, backend: networking.IngressBackend) -> core.ServicePort | None:
-        """Returns the Service port of a backend, or None if there is none, and warns if it is missing.
+        """Returns the Service port of a backend, and records a warning if it is missing.
 
-        A port that is given by number is returned even if it does not exist yet. Creating the Service later
-        then changes no route.
+        A missing port that is given by number is returned anyway, so that creating the Service later changes
+        no route. The result is None for a missing named port, and for a backend that is not a Service.
         """
         if not backend.HasField("service"):
             resource = backend.resource
@@ -358,8 +362,8 @@ class _Translator:
     def _certificates(self, hosts: Collection[str]) -> dict[str, CheckedCertificate]:
         """Returns the certificate of each host that has one.
 
-        An entry of `spec.tls` without hosts applies to all `hosts` that its certificate covers. It also
-        applies to the host "" (all names), for which the proxy presents it only for the names that it covers.
+        An entry of `spec.tls` without hosts applies to all `hosts` that its certificate covers, and to the
+        host "" (all names). For "", the proxy presents the certificate only if it covers the requested name.
         """
         found: dict[str, CheckedCertificate] = {}
         # The certificates of the entries without hosts.

@@ -44,8 +44,9 @@ def _new_token(id_: str = "") -> str:
 class BrowserSessions:
     """Creates, starts and ends sessions. Every method may raise ApiError.
 
-    `cache` is this master's copy of all credentials. Its `change_credentials` runs a nested function `plan`,
-    which returns (credentials to write, credentials to remove), and stores that change atomically.
+    `cache` is this master's copy of all credentials. Its `change_credentials` takes a function `plan`, which
+    returns (credentials to write, credentials to remove). It calls `plan` while it holds the cache's write
+    lock, and stores that change atomically.
     """
 
     def __init__(self, cache: CredentialCache) -> None:

@@ -4,8 +4,8 @@ Each write of such a configuration also writes the key STAMP_KEY. The "stamp" is
 and so identifies one state of all configurations. The transaction of every other write checks that the stamp
 is still that of the cache; if not, the cache is refreshed and the write is retried.
 
-A configuration is therefore in effect on every master as soon as its write returns, even on a master that has
-just started. This needs no watch, and no read while nothing changes.
+A configuration is therefore in effect on every master (control plane server) as soon as its write returns,
+even on a master that has just started. This needs no watch, and no read while nothing changes.
 """
 
 import asyncio

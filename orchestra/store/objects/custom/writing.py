@@ -1,10 +1,13 @@
 """Builds the write requests for custom objects: chooses their version, and computes their managed fields.
 
-The verbs in `verbs/` call `CustomWriter` for every kind that is not built in. `write_options.view` and `form`
-are the `CustomVersion` of the CustomResourceDefinition (CRD) in which a request is made. A `WriteScope` is
-the context in which managed fields are recorded: the field manager, the version (`form`), a lookup of the
-other versions (`form_of`), the subresource and the time. The store keeps managed fields in a compressed
-encoding, which is called "packed".
+The write verbs in `verbs/`, such as patch and apply, call `CustomWriter` for every kind that is not built in.
+`write_options.view` and `form` are the `CustomVersion` of the CustomResourceDefinition (CRD) in which a
+request is made. A `WriteScope` is the context in which managed fields are recorded: the field manager, the
+version (`form`), a lookup of the other versions (`form_of`), the subresource and the time. The store keeps
+managed fields in a compressed encoding, which is called "packed".
+
+A custom object's `content` is the JSON of all its fields except apiVersion, kind and metadata. A request's
+`with_version` stores its arguments in the request, and converts nothing.
 
 Each field manager's entry is in the version that the manager used. Updating the entries may therefore need
 the conversion webhook. That is why it happens here, and not in the synchronous step that records the managed
@@ -112,6 +115,7 @@ class CustomWriter:
         Raises: NotFound for a subresource that the version lacks; InternalError if a conversion fails.
         """
         old = stored
+        # A controller's write names no version, and so works on the object as it is stored.
         is_unconverted = write_options.view is None
         write_options = self.with_current_version(kind, self.with_stored_version(kind, write_options, stored))
         form = cast("CustomVersion", write_options.view)
@@ -124,6 +128,7 @@ class CustomWriter:
             # This prunes and defaults the stored object, and converts it to the request's version.
             [old] = await self._converter.served([stored], form)
         scope = self._managers.scope(kind, subresource, write_options)
+        # `managers` receives the new object's packed managed fields, or None.
         if is_unconverted:
             new, managers = make(scope, write_options, old)
         else:

@@ -1,5 +1,9 @@
 """The watch cache: serves all API watches of a kind from one watch of the key-value store.
 
+A "change" is a write to one key, as the store reports it (its class is `Event`). An "event" (`ObjectEvent`)
+is what a watcher sees of a change. The store sends changes in a `WatchBatch`, and a watcher gets events in an
+`ObjectBatch`, which is full at a weight of about BATCH_BYTES.
+
 A `KindFeed` reads the changes of one kind. Its watchers with equal filters form a group. A group's events are
 a singly linked list, and each watcher (an `ObjectWatch`) has a `Cursor` into that list. So each event is
 built once, and a link is freed when the last cursor has passed it.
@@ -7,8 +11,8 @@ built once, and a link is freed when the last cursor has passed it.
 A feed never waits for a watcher. It drops a cursor that is too far behind, and that watcher then catches up
 from the store's history. The "weight" of a change or an event is about its size in bytes.
 
-A `Filter` has the kind, the key range and the selectors of a watch. A bookmark is a batch without events,
-which only tells the watcher the current revision.
+A `Filter` has the kind, the key range and the selectors of a watch. A bookmark is an `ObjectBatch` without
+events, which only tells the watcher the current revision.
 """
 
 import asyncio
@@ -114,7 +118,7 @@ class Cursor:
 
     @property
     def revision(self) -> int:
-        """Every event up to this revision has been taken."""
+        """The revision up to which `take` has returned every event of the watch."""
         if self.dropped:
             return self._revision
         link = self._link
@@ -153,7 +157,7 @@ class Cursor:
         return self._waiter
 
     def wake(self) -> bool:
-        """Wakes the reader; returns whether it was waiting."""
+        """Wakes the watcher; returns whether it was waiting."""
         waiter, self._waiter = self._waiter, None
         if waiter is None or waiter.done():
             return False
@@ -166,7 +170,7 @@ class Cursor:
             self._feed.request_progress(self)
 
     def drop(self) -> None:
-        """Leaves the feed, and frees the unread events. The caller wakes the reader."""
+        """Leaves the feed, and frees the unread events. The caller wakes the watcher."""
         if not self.dropped:
             self._revision = self.revision
             self.dropped = True
@@ -335,9 +339,9 @@ class KindFeed:
 
 
 async def _wake(cursors: Iterable[Cursor]) -> None:
-    """Wakes the cursors' readers, a limited number in each event loop iteration.
+    """Wakes the cursors' watchers, a limited number in each event loop iteration.
 
-    Changes that arrive in the meantime reach the readers afterwards, in one batch.
+    Changes that arrive in the meantime reach the watchers afterwards, in one batch.
     """
     weight = 0
     for cursor in cursors:

@@ -69,10 +69,10 @@ class LeadershipConfirmation:
 
 
 class Housekeeping:
-    """Expires leases and compacts revisions, from the first applied entry of this leader's term to its end.
+    """Expires leases and compacts revisions during one term in which this member leads.
 
-    Its proposals are never forwarded to a later leader (`once=True`), because that leader may have renewed a
-    lease that had expired here.
+    It starts when the first entry of the term has been applied. Its proposals are never forwarded to a later
+    leader (`once=True`), because that leader may have renewed a lease that had expired here.
     """
 
     def __init__(
@@ -114,6 +114,7 @@ class Housekeeping:
         if compaction is None:
             return
         try:
+            # `add` takes the encoded command, and optionally the same command in decoded form.
             answer = self._proposals.add(encode(compaction), compaction, once=True)
         except StoreUnavailable:
             return

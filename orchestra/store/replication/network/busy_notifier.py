@@ -1,10 +1,10 @@
 """Prevents needless Raft elections while this master's event loop is too overloaded to send heartbeats.
 
-Each master is a member of one Raft group, and the other members are its peers. A thread notices that the loop
-is late, and calls the RPC `Busy` on a peer. A follower that gets this call starts no election, and a leader
-counts the caller as active. The call only restarts the peer's timers: it confirms no read, renews no lease
-and commits nothing. A process that is dead, frozen or partitioned makes no such calls, and one whose loop
-hangs stops after NOTIFY_SECONDS_MAX.
+Each master (control plane server) is a member of one Raft group, and the other members are its peers. A
+thread notices that the loop is late, and calls the RPC `Busy` on a peer. A follower that gets this call
+starts no election, and a leader counts the caller as active. The call only restarts the peer's timers: it
+confirms no read, renews no lease and commits nothing. A process that is dead, frozen or partitioned makes no
+such calls, and one whose loop hangs stops after NOTIFY_SECONDS_MAX.
 
 Each `PeerLink`, the connection to one peer, has its own BusyNotifier.
 """

@@ -47,7 +47,7 @@ _BATCH_MAX = 8
 
 
 class PreforkedProcesses:
-    """The preforked processes for images, and those for all other containers."""
+    """The preforked processes of both kinds: for containers with an image, and for those without one."""
 
     def __init__(self) -> None:
         # The slots of each kind that has been used, by `for_image`.
@@ -93,7 +93,7 @@ class PreforkedProcesses:
             each.fork(pid_namespaces, node)
 
     def join_groups(self) -> None:
-        """Signals the process that has just become a container that its cgroups exist."""
+        """Tells the process that has just become a container that its cgroups exist."""
         for each in self._all():
             each.join_groups()
 
@@ -119,8 +119,8 @@ class PreforkedProcess:
         self.pause_pid = 0
         # The connection to the process. Between `start` and `join_groups` it is open although `pid` is 0.
         self._socket: socket.socket | None = None
-        # The node's mounts at the time of the fork. They do not matter for an image, which shows none of
-        # them.
+        # The node's mounts at the time of the fork. They do not matter to a container that runs from an
+        # image, since it sees none of them.
         self._host_mounts: list[str] = []
 
     def fork(self, pid_namespaces: PidNamespaces, node: NodeRootfs, *, has_time: bool = False) -> None:
@@ -136,6 +136,7 @@ class PreforkedProcess:
         self._socket, child_socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._socket.setblocking(False)
         try:
+            # For an image, -1 makes `entered` create a PID namespace, in which the child is PID 1.
             self.pause_pid, namespace = (0, -1) if self._for_image else pid_namespaces.new()
             try:
                 with pid_namespaces.entered(namespace):
@@ -164,11 +165,11 @@ class PreforkedProcess:
     ) -> tuple[int, int]:
         """Makes the process call `child.run`. Returns its pid and that of its pause process.
 
-        `tags` are the numbers that mark these two processes, so that they and their descendants can be found
-        without cgroups (see `process_tags`). `namespaces` has (descriptor, kind) for each namespace to join.
-        `tmpfs` lists the pod's volumes in memory, which are passed as descriptors, because they were mounted
-        after the process left the spawner's mount namespace. The process waits for `join_groups` before it
-        joins its cgroups.
+        `tags` are numbers that are stored in a resource limit of these two processes, so that they and their
+        descendants can be found without cgroups (see `process_tags`). `namespaces` has (descriptor,
+        CLONE_NEW* flag) for each namespace to join. `tmpfs` lists the pod's volumes in memory, which are
+        passed as descriptors, because they were mounted after the process left the spawner's mount namespace.
+        The process waits for `join_groups` before it joins its cgroups.
 
         Raises: OSError if the slot is empty, or the process is unsuitable for the request.
         """
@@ -207,7 +208,7 @@ class PreforkedProcess:
         return pids
 
     def join_groups(self) -> None:
-        """Signals the process, if it has just become a container, that its cgroups exist."""
+        """Tells the process, if it has just become a container, that its cgroups exist."""
         if self._socket is not None and not self.pid:
             with contextlib.suppress(OSError):
                 self._socket.send(b"+")
@@ -227,7 +228,7 @@ class PreforkedProcess:
             self.end()
 
     def end(self) -> None:
-        """Kills the process. One that has become a container but still waits for `join_groups` exits."""
+        """Kills the process. Between `start` and `join_groups`, closing its socket makes it exit instead."""
         if pid_1 := self.pause_pid or self.pid:
             # The kernel kills everything else in its namespace.
             os.kill(pid_1, signal.SIGKILL)
@@ -261,6 +262,7 @@ def _wait_and_run(spawner: socket.socket, node: NodeRootfs, *, for_image: bool, 
             namespaces = fds[: len(kinds)]
             mounts = fds[len(kinds) :]
 
+            # `child.run` calls this in place of `child.begin`, which has run already.
             def begin(*_: object) -> None:
                 for error in failed:
                     raise error

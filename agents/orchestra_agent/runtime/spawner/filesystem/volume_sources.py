@@ -1,9 +1,12 @@
-"""Opens the sources of a container's volume mounts, each as a detached copy with the mounts below it.
+"""Opens the sources of a container's volume mounts.
+
+Each source is cloned with open_tree(2), including the mounts below it. The resulting descriptor can be
+attached in any mount namespace.
 
 The spawner, the parent of all containers, has a mount namespace that is a copy of the node's. If the
 machine's mounts are private, that copy gets no later mounts and passes none back. So hostPath volumes are
-opened in the agent's mount namespace. A pod's own volumes are in the spawner's, and become shared if mounts
-are to propagate.
+opened in the mount namespace of the agent (the node's kubelet). A pod's own volumes are in the spawner's, and
+are made shared mounts (MS_SHARED) if mounts are to propagate.
 
 Source: mount_namespaces(7), "Shared subtrees".
 """
@@ -67,7 +70,7 @@ class MountSpec:
         # The directory in /proc of a process in whose mount namespace the source is opened; "" for this
         # process.
         self.source_proc = ""
-        # Whether the container's root is an image.
+        # Whether the container's root file system comes from an image.
         self.in_image = False
 
 
@@ -79,7 +82,8 @@ def requested(config: ProcessConfig) -> list[MountSpec]:
         # `base` says what the container's root file system is made of, such as an image or the node's files.
         mount.in_image = config["base"] == "image"
         if mount.kind == "node":
-            # A hostPath. `agent` is the agent's directory in /proc, or "" if the agent is not the real root.
+            # A hostPath. `agent` is the agent's directory in /proc. It is "" unless the agent is root on the
+            # host, since only root can enter its mount namespace.
             mount.source_proc = config["agent"]
         elif mount.is_bidirectional and mount.kind in _SHARED_IN_POD:
             # The spawner's directory in /proc, which `share_volumes` has recorded.
@@ -93,10 +97,11 @@ def requested(config: ProcessConfig) -> list[MountSpec]:
 
 
 def open_sources(mounts: Sequence[MountSpec]) -> list[tuple[int, MountSpec]]:
-    """Returns a descriptor for each mount's source. Call it before the root changes. Raises: OSError.
+    """Returns a descriptor for each mount's source. Raises: OSError.
 
-    The order is containerd's, by the depth of the target, so that one volume may be inside another. It
-    matters already here, because /proc/mounts lists mounts in the order in which they were cloned.
+    Call it before the process switches to the container's root file system. The order is containerd's, by the
+    depth of the target, so that one volume may be inside another. It matters already here, because
+    /proc/mounts lists mounts in the order in which they were cloned.
     """
     sources = []
     in_order = sorted(mounts, key=lambda mount: mount.target.count("/"))

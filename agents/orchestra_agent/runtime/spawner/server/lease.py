@@ -4,6 +4,8 @@ The spawner, the parent process of all containers, does this even while the agen
 kubelet) is not running. The lease is the time until which the control plane promises not to start this node's
 pods elsewhere. It only concerns "leased" pods, which must never run twice. A `Sandbox` is the spawner's
 record of one pod, and its `lease_over` is set once `expire` has returned the pod to be killed.
+
+`until_ns` is the end of the lease, as a time of CLOCK_BOOTTIME.
 """
 
 import time

@@ -41,9 +41,11 @@ PODS_PER_RECONCILE_MAX = 500
 PODS_PER_STEP = 100
 
 REPLICA_FAILURE = "ReplicaFailure"
-# Finished pods are kept for their logs and reasons, up to this many for each owner with replicas above 0.
+# Finished pods are kept for their logs and their status, up to this many for each owner with replicas
+# above 0.
 FINISHED_MAX = 10
-# Masters' clocks may differ. A Ready condition whose time is further in the future than this is reset.
+# The clocks of masters (control plane servers) may differ. If a Ready condition's time is further in the
+# future than this, it is reset to the present.
 CLOCK_SKEW_NS_MAX = 2_000_000_000
 
 
