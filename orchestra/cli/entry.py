@@ -21,8 +21,8 @@ def main() -> int:
     from orchestra.base.startup.fast_imports import use_fast_imports
     from orchestra.base.startup.garbage_collection import pause_collections, skip_last_collections
 
-    # Three savings of time: no cyclic garbage collection now, an import hook that loads our own modules in
-    # fewer steps than Python's finders, and no garbage collection at exit.
+    # Three savings of time: no cyclic garbage collection until a command starts asyncio, an import hook that
+    # loads our own modules in fewer steps than Python's finders, and no garbage collection at exit.
     pause_collections()
     use_fast_imports()
     from orchestra.cli.main import main as run
@@ -31,8 +31,8 @@ def main() -> int:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     code = run()
     if "asyncio" not in sys.modules:
-        # Without asyncio there are no threads or child processes, and standard output is flushed. So skip the
-        # interpreter's shutdown, which would only take time.
+        # Without asyncio there are no threads or child processes, and `run` has flushed standard output. So
+        # skip the interpreter's shutdown, which would only take time.
         sys.stderr.flush()
         os._exit(code)
     return code

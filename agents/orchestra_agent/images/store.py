@@ -4,7 +4,9 @@ It applies a container's imagePullPolicy, shares a pull between concurrent calle
 `in_cluster.py` has a subclass that reports the images to the masters and shares their layers. The terms:
 
 - The *puller* is the child process that downloads and unpacks; `puller/jobs.py` describes its messages.
-- A caller that uses an image *holds* it, under its own key, the `holder`. A held image is not removed.
+- An image's *id* has the form REPOSITORY@DIGEST.
+- A caller that uses an image *holds* it, under a string of its choice, the `holder`. A held image is not
+  removed.
 - The *masters* run a built-in registry, which is asked first for names without a registry host. Other nodes
   (*peers*) can supply the layers of its images.
 - A *pushed folder* is an image of that registry that contains only /app. Its containers get all other files
@@ -161,7 +163,8 @@ class NodeImages:
     ) -> UnpackedImage:
         """Returns an image and holds it, after pulling it if the policy requires that or its tag has moved.
 
-        An image that was pulled with a secret counts as present only for callers that have such a secret.
+        An image that needed a pull secret counts as present only for callers that have one of the secrets
+        with which it was pulled.
         """
         wanted = _parse(reference)
         record = self._find(wanted) or (self._find(wanted.qualified()) if policy == "Never" else None)
@@ -364,9 +367,9 @@ class NodeImages:
         """Handles the puller's messages for one pull, and registers the resulting image.
 
         The first message has the image's `id` and `parts`, the name of its record's folder (`key`), and the
-        digest of the pull secret that was accepted (`secret`). It has no `id` if the job's flags
-        `only_masters` and `only_folders` leave no image. `unanswered` is the error if the masters could not
-        be asked.
+        digest of the pull secret that was accepted (`secret`). With `only_masters` or `only_folders`, the job
+        asks only the masters' registry, and the message has no `id` if it gets no suitable image there.
+        `unanswered` is the error if the masters could not be asked.
         """
         try:
             found = await job.receive()
@@ -388,7 +391,7 @@ class NodeImages:
         if found["from_masters"]:
             self._puller.linger(_LINGER_S)
         if found["id"] not in self._records:
-            # Sending the peers starts the download. The last reply has no `progress`.
+            # The puller starts the download when it gets the peers' URLs. Its last reply has no `progress`.
             job.send(peers=await self._peers_of(found["id"]) if found["from_masters"] else [])
             while arrived := (await job.receive()).get("progress"):
                 for progress in list(pull.callers):

@@ -22,6 +22,7 @@ from orchestra.linux.rtnetlink import ADDRESS_CHANGES, ROUTE_CHANGES, is_about_v
 log = get_logger("agent.address")
 
 LOOPBACK: Final = "127.0.0.1"
+# A socket option of Linux, and its value that prefers a stable source address to a temporary one.
 _IPV6_ADDR_PREFERENCES: Final = 72
 _IPV6_PREFER_SRC_PUBLIC: Final = 2
 # The interval of polling. It is needed where the kernel sends no netlink notifications, and for masters whose

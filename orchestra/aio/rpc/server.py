@@ -159,7 +159,7 @@ class RpcServer:
     def open(self) -> None:
         """Starts to serve without listening.
 
-        The caller passes connections to `engine`. Raises: UsageError.
+        Connections that were accepted elsewhere must then be passed to `engine`. Raises: UsageError.
         """
         self._server = self._make_engine()
 
@@ -201,7 +201,7 @@ class RpcServer:
 
     @property
     def handled(self) -> Mapping[tuple[str, str, str], int]:
-        """The number of calls that have ended, by service, method and status code."""
+        """The number of calls that have ended, except cancelled ones, by service, method and status code."""
         return self._wrapper.handled
 
     def _add_health_and_reflection(self) -> None:

@@ -122,9 +122,10 @@ class CustomRepresentation(ObjectRepresentation):
         self._refuse_unknown(content, api_object.metadata.name)
         # Helm charts often give every object a namespace. Kubernetes drops it if the kind is cluster-scoped.
         obj.metadata.namespace = self.effective_namespace(obj.metadata.namespace)
-        # Go makes no difference between an unset field and its zero value, unless the field is a pointer.
+        # Clears the fields that are set to a zero value. Kubernetes treats those as unset, unless the field
+        # is a pointer in its Go type.
         clear_zeros(obj.metadata)
-        # Marks the object as being of this kind and version.
+        # Sets the object's apiVersion, kind, plural and scope.
         self.version.adopt(obj)
         return obj
 
@@ -150,7 +151,7 @@ class CustomRepresentation(ObjectRepresentation):
 
     async def encode_events(self, events: Sequence[ObjectEvent]) -> Sequence[bytes]:
         # Each event caches its encodings in `forms`, so all watches with this key share the work. `serial`
-        # distinguishes this version from those of earlier definitions of the same kind.
+        # is a number for this API version that changes whenever its CustomResourceDefinition is loaded again.
         key = f"grpc {self.version.serial} {self._as_struct}"
         missing = [event for event in events if key not in event.forms]
         for event, encoded in zip(

@@ -61,6 +61,7 @@ class StoreMember(Protocol):
     @property
     def cluster_id(self) -> str: ...
 
+    # This member's own id, as 16 hexadecimal digits. The other ids in this class are integers.
     @property
     def member_id(self) -> str: ...
 

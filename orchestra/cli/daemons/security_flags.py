@@ -24,7 +24,7 @@ _DEFAULT_LIMITS = CallerLimits()
 _DEFAULT_AUDIT = AuditSettings()
 
 FLAGS = (
-    # The flag --insecure, which other commands have too.
+    # The flag --insecure starts an "open" cluster: one without TLS, in which every client may do everything.
     INSECURE,
     Flag(
         "token",
@@ -72,6 +72,7 @@ FLAGS = (
         "audit-log-maxbackup",
         "How many rotated audit logs are kept.",
         type="int",
+        # `files` includes the current log, which the flag does not count.
         default=_DEFAULT_AUDIT.files - 1,
     ),
 )
@@ -92,8 +93,8 @@ def apply_join_string(options: Any, given_flags: set[str]) -> JoinString | None:
     from_join_flag = ",".join(options.join)
     # JOIN_VARIABLE is the environment variable ORCHESTRA_JOIN, which keeps the token out of the process list.
     from_variable = "" if options.initial_cluster else os.environ.get(JOIN_VARIABLE, "")
-    # The flags may hold other things, but the variable only a join string. So it is parsed even if it does
-    # not look like one: ignoring a damaged one would start a new cluster.
+    # --join may hold addresses instead, and --token a secret, but the variable only a join string. So that is
+    # parsed even if it does not look like one: ignoring a damaged one would start a new cluster.
     text = next(filter(is_join_string, (from_join_flag, options.token, from_variable)), from_variable)
     if not text:
         return None
@@ -141,8 +142,8 @@ def with_security(settings: MasterSettings, options: Any, join: JoinString | Non
         raise UsageError(
             f"--token needs at least {_SECRET_CHARS_MIN} characters: make one with `openssl rand -hex 16`"
         )
-    # Imported here, because this module imports `cryptography.x509` in full. `master.py` must first get the
-    # chance to import that library with a slow part left out.
+    # Imported here, because `certificates` imports all of `cryptography.x509`. `master.py` must first get the
+    # chance to import that library without compiling its slow regular expressions.
     from orchestra.security.pki.certificates import alternative_name
 
     for name in options.tls_san:

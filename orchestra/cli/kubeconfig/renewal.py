@@ -1,8 +1,8 @@
 """Updates a user's kubeconfig when `orchestra up` or `orchestra fleet` creates or removes a cluster.
 
 `up` runs a cluster on this machine, and `fleet` on other machines over SSH. When a cluster is removed
-permanently, its entries are removed, as kind and minikube do. When a new cluster replaces one that could not
-clean up, the entries get the new CA certificate and credentials. Only entries that `orchestra config
+permanently, its entries are removed, as kind and minikube do. If they were left behind, and a new cluster
+takes its place, they get the new CA certificate and credentials. Only entries that `orchestra config
 kubeconfig` has written are touched. No failure here stops the calling command: it is passed to `report`.
 
 `Entries` are a kubeconfig's cluster, user and context of one name. A "master" is a control plane server. A
@@ -171,7 +171,8 @@ async def _is_current(entries: Entries, client: "Client", masters: Sequence[str]
         is_trusted = _trusts_one_of(entries, await client.authorities())
     # `cluster_address` is an address that always leads to a working master, or "" if the cluster has none.
     servers = {*masters, (await client.version()).cluster_address}
-    # The port of a local cluster's load balancer changes if another program has taken it.
+    # For a cluster of `orchestra up`, that is a load balancer on this machine. Its port changes if another
+    # program has taken it.
     has_moved = not profile and is_loopback(_server(entries)) and _server(entries) not in servers
     return is_trusted and not (has_moved and entries.origin)
 

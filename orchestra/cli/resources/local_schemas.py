@@ -57,9 +57,10 @@ def _drop_rules(schema: Any) -> None:
 
 def violations_in(schema: CustomSchema, obj: ParsedObject) -> list[Violation]:
     """Validates a new object as the server would. If it has unknown fields, only those are returned."""
-    # `manifest_of` returns the object as parsed JSON. The steps below change that, so they get a deep copy.
+    # `manifest_of` returns the object as parsed JSON. The steps below modify it in place, so it is copied.
     data = clone(manifest_of(obj))
-    # Pruning removes unknown fields, which it reports with the reason UNKNOWN, and some malformed ones.
+    # Pruning removes and reports unknown fields (with the reason UNKNOWN), and malformed fields of the
+    # Kubernetes objects that are embedded in this one.
     problems = schema.prune(data)
     if unknown := [each.violation() for each in problems if each.reason == UNKNOWN]:
         return unknown

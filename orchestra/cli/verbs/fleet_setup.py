@@ -35,8 +35,8 @@ from orchestra.objects.findings.finding import join_first_names
 def load_fleet(session: Session, words: Sequence[str] = (), roles: Sequence[str] = ()) -> SavedFleet:
     """Returns the saved fleet, merged with the hosts of the inventory file (-f) or of the arguments `words`.
 
-    Unless the user names a fleet, it is that of the current context, as in a kubeconfig. `roles` are the
-    roles of the hosts in `words`.
+    Each fleet has a context of the same name in the client configuration (like a kubeconfig). Unless the user
+    names a fleet, that of the current context is used. `roles` are the roles of the hosts in `words`.
     """
     options = session.options
     if options.filename and words:
@@ -67,7 +67,7 @@ async def connect_to_fleet(
 ) -> AsyncIterator[FleetOperation]:
     """Opens the SSH connections, and yields the object that runs a command's steps on the hosts.
 
-    With `changes`, it also locks the fleet for changes.
+    With `changes`, it also holds a file lock, so that no other command on this computer changes the fleet.
     """
     options = session.options
     progress = FleetProgress(session.out)

@@ -46,10 +46,11 @@ SETTLE_SECONDS: Final = 2
 class ScaleDownPlanner:
     """Moves the pods of removable nodes to other nodes of the model, as far as they fit there together.
 
-    `cluster` is the observed state. Its `owners` are the workloads that control pods, by uid, and its
-    `timeout_seconds` limits each stage. The decisions go into `plan`: `stages` has each node's new stage with
-    the reason, `evict` the pods to evict, `drained` the nodes that the provider may now remove, and `delete`
-    the Node objects to delete.
+    `cluster` is the observed state. Its `owners` are the workloads that control pods, by uid, its `unneeded`
+    has the nodes that the last plan found unneeded, and its `timeout_seconds` limits each stage.
+
+    The decisions go into `plan`: `stages` has each node's new stage with the reason, `evict` the pods to
+    evict, `drained` the nodes that the provider may now remove, and `delete` the Node objects to delete.
     """
 
     def __init__(self, cluster: ScalingInput, model: ClusterModel, plan: ScalingPlan) -> None:
@@ -109,11 +110,11 @@ class ScaleDownPlanner:
         return [self._model.nodes[name] for name in first + others[start : start + CANDIDATES_MAX]]
 
     def _consider(self, node: core.Node) -> None:
-        """Checks whether a working node is unneeded, and starts its drain if it is overdue."""
+        """Checks whether a ready, uncordoned node is unneeded, and starts its drain if it is overdue."""
         name = name_of(node)
         shape = self._shapes[shape_name(node)]
-        # The plan has placed pods on the `needed` nodes, and has found another reason to keep those in
-        # `kept`.
+        # `needed` has the nodes on which this plan has placed pods. `kept` has the nodes that must stay for
+        # another reason than their load.
         if (
             name in self._model.needed
             or name in self._plan.kept
@@ -252,7 +253,7 @@ class ScaleDownPlanner:
             return ""
         if owner is None:
             return "has no controller"
-        # This also rejects a pod that has scheduling gates.
+        # `is_for_this_scheduler` is also false for a pod that has scheduling gates.
         if not is_for_this_scheduler(pod.spec):
             return "has another scheduler"
         if pod.metadata.namespace == "kube-system" and not self._budgets_of(pod):

@@ -1,8 +1,9 @@
 """Makes the web applications of `orchestra up` reachable at http://NAME.localhost, and reports their URLs.
 
 `up` runs a cluster on this machine. For each Service that seems to serve HTTP, this module creates an Ingress
-with a host name under `localhost`. It then requests each Ingress's host, including the user's own, to report
-whether it works. A "route" is one host and path of an Ingress, with its backend Service.
+with a host name under `localhost`. It then sends a request to the host of each Ingress, also of those that
+the user has created, to report whether it works. A "route" is one host and path of an Ingress, with its
+backend Service.
 """
 
 import asyncio
@@ -68,7 +69,7 @@ def local_ingresses(
             ingress.metadata.ownerReferences.add(
                 apiVersion="v1", kind="Service", name=meta.name, uid=meta.uid
             )
-            # This is the built-in IngressClass, which Orchestra's own proxy serves.
+            # This is the IngressClass of Orchestra's built-in ingress controller, which runs HAProxy.
             ingress.spec.ingressClassName = OWN_CLASS
             add_route(ingress, host, "/", meta.name, ports[0].port)
             yield ingress
@@ -138,7 +139,7 @@ class LocalhostIngresses:
             ingresses = (await self._client.list(INGRESS, "")).items
         if not ingresses:
             return []
-        # Only Ingresses of the classes that Orchestra's own proxy serves are tested.
+        # Only Ingresses of the classes that the built-in ingress controller serves are tested.
         classes = served_names([*(await self._client.list(INGRESS_CLASS)).items])
         routes = shown_routes(each for each in ingresses if class_of(each) in classes)
         try:

@@ -35,8 +35,8 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
     settings = parts.live.value
 
     def lead(tasks: Supervisor, recorder: Recorder) -> None:
-        # Starts the store's tasks that only the leader runs. Scheduled backups read the pushed images and the
-        # data of PersistentVolumes through `server.backups`.
+        # Starts the store's tasks that only the leader runs. Through `server.backups`, scheduled backups read
+        # the images in the cluster's built-in registry, and the data of PersistentVolumes.
         backend.lead(tasks, recorder, server.backups)
         # This task re-encrypts Secrets with the newest key after a rotation.
         tasks.start("encryption", parts.secrets.keep_encrypted)
@@ -69,24 +69,26 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
         # Returns the addresses behind the Service `kubernetes`.
         api_endpoints=MasterEndpoints(
             backend,
+            # The cluster's pod and Service address ranges.
             parts.network,
             lambda: settings.api_address(parts.port) or f":{parts.port}",
             is_advertised=bool(settings.advertise),
         ),
-        # Signs approved CertificateSigningRequests, with the cluster's CA from the access control's cache.
+        # Signs approved CertificateSigningRequests. `backend.gate` authenticates and authorizes the calls to
+        # this master, and its `credential_cache` has the cluster's CA.
         authority=MasterAuthority(backend.gate.credential_cache),
         leader_tasks=lead,
         cluster=backend.cluster_id,
         # The runner calls this at the start of each term of leadership. It returns True only in the first
-        # term after a graceful stop of all masters, and absent nodes then do not count as crashed. The
-        # lambda is needed because `parts.consume_planned_stop` is replaced later.
+        # term after a graceful stop of all masters, and absent nodes then do not count as crashed. The lambda
+        # is needed because the master's start-up code sets `parts.consume_planned_stop` later.
         consume_planned_stop=lambda: parts.consume_planned_stop(),  # noqa: PLW0108
         maintenance=maintain,
         # While this master does not lead, it copies the leader's history of resource usage.
         standby=partial(server.insight.follow, backend.election.changed),
         # The members of the masters' Raft group, or None on etcd.
         members=backend.members,
-        # Informs the election whether this master's caches are still being filled.
+        # Sets whether this master's caches are still being filled. A Raft election then prefers the others.
         set_cold=backend.set_cold,
     )
 

@@ -26,7 +26,7 @@ class Finding:
     fix: str = ""
     # Whether the fix takes effect only at the next boot.
     needs_reboot: bool = False
-    # For a finding about an application or a website: lines that explain its chain of causes.
+    # For a finding about a workload, or a host name that the cluster serves: its chain of causes, as lines.
     details: tuple[str, ...] = ()
 
     def __str__(self) -> str:

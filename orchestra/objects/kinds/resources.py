@@ -64,8 +64,8 @@ class Resource:
 
     # The deprecation warning that every request for this form gets, or "".
     warning = ""
-    # A cache key that distinguishes this form from those of earlier definitions of the same custom kind. It
-    # is 0 for a built-in form, which never changes.
+    # A cache key that distinguishes this form from those made from earlier states of the kind's
+    # CustomResourceDefinition. It is 0 for a built-in form, which never changes.
     serial = 0
     # A custom kind's `selectableFields`: what field selectors support besides the name and the namespace.
     selectable: tuple[str, ...] = ()
@@ -127,9 +127,9 @@ class Resource:
         return False
 
     def adopt(self, obj: ObjectT) -> ObjectT:
-        """Marks a newly decoded object as belonging to this kind, and returns it.
+        """Returns a newly decoded object. A built-in form leaves it unchanged.
 
-        Only custom forms override this, because all custom kinds share one message class.
+        A custom form sets its apiVersion, kind, plural and scope, as all custom kinds have one message class.
         """
         return obj
 

@@ -1,7 +1,7 @@
 """The API strategy for PodDisruptionBudget: its rules for writes, and how it is printed.
 
-A PodDisruptionBudget limits how many of the selected pods may be evicted at a time. The base class in
-`strategy.py` documents each attribute and hook of a strategy, and that module looks up `STRATEGY`.
+A PodDisruptionBudget limits how many of the selected pods may be evicted at a time. `strategy.py` documents
+each attribute and hook of the base class, and finds this strategy through the variable `STRATEGY` below.
 
 A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes, such as
 those through the gRPC API, just get a warning, because Orchestra 0.4.0 accepted such objects.

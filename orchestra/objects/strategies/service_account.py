@@ -1,8 +1,8 @@
 """The API strategy for ServiceAccount: its rules for writes, and how it is printed.
 
-A ServiceAccount is the identity with which a pod's processes call the API. The base class in `strategy.py`
-documents each attribute and hook of a strategy, and that module finds `STRATEGY` by its name. A `Violation`
-is a field path with a message, and serves for warnings as well as for errors.
+A ServiceAccount is the identity with which a pod's processes call the API. `strategy.py` documents each
+attribute and hook of the base class, and finds this strategy through the variable `STRATEGY` below. A
+`Violation` is a field path with a message, and serves for warnings as well as for errors.
 """
 
 from collections.abc import Iterator

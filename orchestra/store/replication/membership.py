@@ -33,7 +33,7 @@ class MemberInfo:
     etcd_address: str = ""
     # Whether it has ever run. If so it may have voted, and must never start again with an empty disk.
     started: bool = False
-    # Both are True while the member's promotion is not committed yet; see `decode_membership`.
+    # Both flags below are True while the member's promotion is not committed yet; see `decode_membership`.
     is_learner: bool = False
     is_voter: bool = True
 

@@ -34,7 +34,8 @@ class Bookmark:
 
     def begin(self, orders: wire.Orders) -> None:
         """Drops the bookmark while shared objects change, because the session may end in the middle."""
-        # An older master sends no bookmarks at all, so the first batch always drops the bookmark.
+        # A master of an older release sends no bookmarks at all, so the first batch always drops the
+        # bookmark.
         if self._is_first or orders.HasField("bookmark"):
             self._value = b""
             self._is_first = False
@@ -90,6 +91,7 @@ class SharedUpdateDecoder(Bookmark):
             if order.object.HasField("endpoint_slice"):
                 metadata = order.object.endpoint_slice.metadata
                 self._slices.pop(f"{metadata.namespace}/{metadata.name}", None)
+        # `pack.checksum` is the CRC-32 of the encodings that all its patches should produce, in order.
         checksum = 0
         for patch in pack.slices:
             encoded = self._slices[patch.key] = _apply_patch(self._slices.get(patch.key, b""), patch)
@@ -102,8 +104,8 @@ class SharedUpdateDecoder(Bookmark):
 def _apply_patch(before: bytes, patch: wire.SlicePatch) -> bytes:
     """Applies a patch to the previous encoding of an EndpointSlice.
 
-    Each group of three steps says how many bytes to copy from `patch.added`, how many to skip in `before`,
-    and how many to copy from `before`. The rest of `patch.added` follows.
+    `patch.steps` is a list of integers. Each group of three says how many bytes to copy from `patch.added`,
+    how many to skip in `before`, and how many to copy from `before`. The rest of `patch.added` follows.
     """
     added = patch.added
     steps = patch.steps[:]

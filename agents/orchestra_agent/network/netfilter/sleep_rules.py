@@ -1,16 +1,16 @@
 """Generates the part of a node's nftables table that implements scaling to zero.
 
-The workload of a Service can be scaled to zero while it is idle, and is then asleep until a client connects.
-`ruleset.py` adds these rules with the first such Service. `base_rules.py` explains the rest of the table. A
-frontend is an address, protocol and port of a Service.
+A Service can be set up to have its workload scaled to zero while it is idle. It is then asleep until a client
+connects. `ruleset.py` adds these rules when it first sees a Service that is set up so. `base_rules.py`
+explains the rest of the table. A frontend is an address, protocol and port of a Service.
 
 Holding connections: while a Service is asleep, the verdict map `services` sends its packets to the chain
 `asleep`. That chain puts the first packet of each connection into a netfilter queue, where
 `scale_to_zero/packet_holder.py` holds it until a pod has started, but at most for HOLD_SECONDS.
 
-Measuring idle time: the frontends of all such Services are in the set `used`. The first and last packets of a
-TCP connection, and all packets of other protocols, reset the timeout of their element. So
-`scale_to_zero/idle_time.py` can compute the idle time from the time that an element has left.
+Measuring idle time: the set `used` has the frontends of the Services that can sleep, also while awake. The
+first and last packets of a TCP connection, and all packets of other protocols, reset their frontend's timeout
+in that set. So `scale_to_zero/idle_time.py` can compute the idle time from the time that an element has left.
 """
 
 from typing import Final
@@ -20,7 +20,8 @@ from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.netfilter.base_rules import WITH_PORTS, family_keyword
 
 HOLDING_CHAIN: Final = "asleep"
-# This chain stays empty until the agent has opened the queue, and has added the rule that fills it.
+# This chain stays empty until `packet_queue.py` opens the queue, and adds a rule here that sends packets to
+# it.
 QUEUE_CHAIN: Final = "to_queue"
 USED_SET: Final = "used"
 # The timeout of the elements of `used`. It is only a clock, so it is chosen to be very long.

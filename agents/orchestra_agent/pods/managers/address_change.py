@@ -130,7 +130,7 @@ class AddressChangeHandler:
                 self._candidates.discard(run)
             if depends:
                 to_restart.append(run)
-        # `is_assigned` tests whether this machine still has an address.
+        # `is_assigned` tests whether the given address is assigned to this machine.
         old_address_works = any(is_assigned(address) for address in self._former)
         parallel = _PARALLEL_RESTARTS_WHILE_IN_USE if old_address_works else _PARALLEL_RESTARTS
         for start in range(0, len(to_restart), parallel):
@@ -153,6 +153,7 @@ class AddressChangeHandler:
             return None
         # The container's entry in the pod's spec.
         container = worker.runner.manifest_of(name)
+        # A pod with its own network namespace does not listen on the node's address.
         if worker.network.has_own_namespace:
             return any(entry.valueFrom.fieldRef.fieldPath in _NODE_FIELDS for entry in container.env)
         return depends_on_former_address(container, worker.network.ports.get(name, ()), sockets, self._former)

@@ -4,8 +4,9 @@ The master sends the objects that concern this node, in batches of updates (`wir
 a volume, `provisioner.py` and `known_volumes.py` subscribe to changes.
 
 The masters' store can go back in time, when it is restored from a backup. So the node also remembers the
-newest version that it has seen of each of its volumes, and does not act on an older one. That version
-(`version_of`) is a count of the volume's changes in an annotation, and not its resourceVersion.
+newest object that it has seen of each of its volumes, and does not act on an older one. Objects are compared
+by `version_of`, not by resourceVersion. That version consists of the capacity and of two counters in an
+annotation, which rise when the data is replaced or moved, and when the snapshots or the replica change.
 
 A "volume copy" reads a local volume's data, to back it up, replicate it, or move it to another node.
 """
@@ -34,11 +35,11 @@ class VolumeCatalog:
         self.volumes: dict[str, storage.PersistentVolume] = {}
         # The claims, by namespace and name.
         self.claims: dict[tuple[str, str], storage.PersistentVolumeClaim] = {}
-        # True once a master has sent its complete list. Until then the objects may be a copy saved on disk.
+        # True once a master has sent its complete list. Until then the objects may be those saved by `dump`.
         self.is_current = False
         # The error that keeps the node from provisioning or erasing a volume, by the volume's name.
         self.failures: dict[str, str] = {}
-        # The newest version seen of each volume that is or was stored on this node. See `known_volumes.py`.
+        # The newest object seen of each volume that is or was stored on this node. See `known_volumes.py`.
         self.last_known: dict[str, storage.PersistentVolume] = {}
         # The volumes that the node has erased, but that a store restored from a backup lists again.
         self.erased: set[str] = set()
@@ -87,7 +88,7 @@ class VolumeCatalog:
     def is_outdated(self, name: str) -> bool:
         """Whether the master lists an older version of a volume than this node knows.
 
-        Nothing is done with such a volume until the master has caught up.
+        Nothing is done with that volume until the master has repaired the store from the node's newer object.
         """
         listed = self.volumes.get(name)
         held = self.last_known.get(name)
@@ -168,7 +169,7 @@ class VolumeCatalog:
             self._unlisted.add(uid)
 
     def unlisted_users(self, volume: str) -> set[str]:
-        """Returns the volume's `users` that the master no longer lists, and so does not wait for."""
+        """Returns the volume's `users` that the master no longer lists, although they may still write."""
         return self.users(volume) & self._unlisted
 
     def use(self, uid: str, volumes: set[str]) -> None:

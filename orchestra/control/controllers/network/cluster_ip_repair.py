@@ -45,6 +45,7 @@ class ClusterIpsReconciler:
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
+        # Its `record` method sends a Kubernetes Event, and has nothing to do with IPAddress records.
         self._recorder = context.recorder("ipallocator-repair-controller")
         self._services = context.informers.of(SERVICE)
         self._records = context.informers.of(IP_ADDRESS)

@@ -37,7 +37,8 @@ from orchestra.objects.pods.resources import amounts_of
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.pb import core
 
-# Labels and taints with these prefixes describe a machine, so the advice never sets or tolerates them.
+# Labels and taints with these prefixes describe a machine, so the advice does not set or tolerate them.
+# `_is_system_key` makes two exceptions.
 _SYSTEM_PREFIXES: Final = ("kubernetes.io/", "k8s.io/", "orchestra.dev/")
 # Without a requirement on these labels a pod would pass the filters, but its image would not run.
 _PLATFORM: Final = ("kubernetes.io/arch", "kubernetes.io/os")
@@ -94,8 +95,8 @@ def commands_of(
         if edits or any(change.edit_subject for change in changes):
             manual_note = f"in {subject.file}"
     elif edits:
-        # There is no command if changing the object would leave its pods as they are. `target_of` gives a
-        # name such as `deployment/web`.
+        # There is no command if the API refuses this update of a pod, or if a workload would not roll out its
+        # new template. `target_of` gives a name such as `deployment/web`.
         if words := edit_command(subject, edited(subject.source, edits)):
             lines.append(words)
         elif kind_of(subject.source) not in (POD, JOB):
@@ -218,6 +219,7 @@ class ChangeProposer:
 
     def _volume_changes(self, node: str) -> Iterator[ProposedChange]:
         """Yields a move of the pod's volume to the node, if exactly one of its volumes is elsewhere."""
+        # The simulated claims and volumes. It is None if no pod has claims, or the claims are not known.
         storage = self._model.snapshot.storage
         if storage is None:
             return
@@ -236,7 +238,7 @@ class ChangeProposer:
                 f"move the data of the claim {claim} to {node}",
                 ChangeImpact.WIDE,
                 ("volume", "move", claim, "--to", node, "-n", namespace),
-                # The simulated move is undone when the model's current "trial" block ends.
+                # The search simulates inside `with model.trial():`. The move is undone when that block ends.
                 edit_cluster=lambda model: model.during_trial(storage.moved(namespace, claim, node)),
             )
 
@@ -275,6 +277,7 @@ class ChangeProposer:
         container.resources.requests[resource].string = lower
         changed = {"name": container.name, "resources": {"requests": {resource: lower}}}
         command = patch_command(resized, {"spec": {"containers": [changed]}}, "--subresource", "resize")
+        # The name has the resized pod's namespace as a prefix if the unschedulable pod is in another one.
         name = self._model.display_name(self._pod.metadata.namespace, uid)
         duration = " until it is replaced" if metadata.ownerReferences else ""
         # A LimitRange or a quota may refuse the new request. `use.verb_phrase` is a text such as "has used at

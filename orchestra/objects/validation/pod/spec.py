@@ -8,8 +8,8 @@ Orchestra's controllers or through its own gRPC API succeed, and a gRPC client g
 earlier release 0.4.0 accepted such objects.
 
 `with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
-`errors.one_of` also accepts "", unless it is called with `optional=False`. The functions in `names` are
-syntax checks, which return an error message or None, and so is `ip_problem`.
+`errors.one_of` also accepts "", unless it is called with `optional=False`. `ip_problem` and the functions in
+`names` are syntax checks, which return an error message or None.
 """
 
 from collections.abc import Mapping
@@ -43,8 +43,8 @@ _CACHED_BYTES_MAX = 16 * 1024
 
 def validate_pod(errors: FieldErrors, pod: core.Pod) -> None:
     """Checks a pod."""
-    # This encoding replaces the random name of the volume with the ServiceAccount's token, so the pods of one
-    # template have equal bytes.
+    # This encoding gives the volume with the ServiceAccount's token a fixed name in place of its random one,
+    # so the pods of one template have equal bytes.
     data = encode_for_cache(pod.spec)
     if len(data) > _CACHED_BYTES_MAX or not _is_valid_spec(data):
         _validate_spec_of_pod(errors, pod.spec)

@@ -60,7 +60,8 @@ class PeersServer:
         self._hello = hello
         self._identity: LinkIdentity | None = None
         self._callbacks: PeerCallbacks | None = None
-        # The last refusal that was logged. A refused peer keeps calling, and each reason is logged only once.
+        # The last refusal that was logged. A refused peer keeps calling, so an immediate repeat is not
+        # logged.
         self._last_logged_reason = ""
         # For each peer, the task that handles its current stream.
         self._streams: dict[int, asyncio.Task[object]] = {}
@@ -91,6 +92,7 @@ class PeersServer:
         replaced = self._streams.get(frm)
         self._streams[frm] = task
         if replaced is not None:
+            # This cancels the task of the peer's earlier stream, whose caller gets UNAVAILABLE.
             end_call(replaced)
         await context.send_initial_metadata(((ACCEPTED_KEY, "yes"), (INCARNATION_KEY, own.incarnation)))
         callbacks.opened(frm, addresses)

@@ -204,7 +204,7 @@ class ReplicatedLog:
     async def propose_once(self, command: bytes) -> CommandResult:
         """Proposes a command in this leader's current term, and never again in a later term.
 
-        The election uses this to write the key that names this member as the leader in this term.
+        A new Raft leader uses this to write the key in the store that names it as the leader in this term.
 
         Raises: StoreUnavailable.
         """

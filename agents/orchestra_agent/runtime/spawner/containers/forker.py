@@ -12,7 +12,8 @@ below the node's cgroup.
 A "command" is a probe, a hook or a `kubectl exec`. Each container gets a "tag", a number that identifies its
 processes (see `process_tags`). A "pause process" is an idle PID 1 that keeps a PID namespace alive.
 `sandbox.users` is the pod's user namespace, if it has one. Of a process's standard streams, the "inner" ends
-belong to the new process, and the "outer" ends to the spawner.
+belong to the new process, and the "outer" ends to the spawner. Its "status descriptor" is a pipe through
+which it reports whether its program could be run.
 """
 
 from __future__ import annotations
@@ -63,7 +64,7 @@ class Forker(Serializable):
     STATE_FIELDS: ClassVar = {"node_rootfs": "ground", "pid_namespaces": "pids", "cgroups": "groups"}
 
     def __init__(self, node_tag: int, node_rootfs: NodeRootfs | None, data: str = "") -> None:
-        # The two parts of the latest tag: a number that identifies the node, and a counter.
+        # The two parts of the latest tag: a random number that identifies the node, and a counter.
         self._node_tag = node_tag
         self._counter = 0
         # None if the node runs containers without namespaces.
@@ -72,7 +73,7 @@ class Forker(Serializable):
         self.preforked = PreforkedProcesses()
         # Namespaces that are created in advance for the next pod.
         self.spare_namespaces = namespaces.SpareNamespaces()
-        # The pods that have recently got a sandbox, and no container yet.
+        # The uids of the pods that have recently got a sandbox, and no container yet.
         self.unstarted: set[str] = set()
         # A process that kills all containers if the spawner dies.
         self.guard = GuardProcess()
@@ -94,7 +95,8 @@ class Forker(Serializable):
 
     def resume(self) -> None:
         """Finishes the setup, both in a new spawner and after the state of another version was loaded."""
-        # Records the node's tag in a resource limit of this process, by which it is known as the spawner.
+        # Puts a value derived from `_node_tag` into RLIMIT_LOCKS, which identifies this process as the
+        # spawner.
         process_tags.mark_spawner(self._node_tag)
         if self.node_rootfs is not None:
             # Creates the overlay layer with the mount points that an image may lack.
@@ -142,9 +144,10 @@ class Forker(Serializable):
     # -- sandboxes -------------------------------------------------------------------------------
 
     def open_sandbox(self, request: OpenRequest) -> Sandbox:
-        """Creates a pod's cgroup, volumes in memory and namespaces. Raises: OSError."""
+        """Creates a pod's cgroup, tmpfs volumes and namespaces. Raises: OSError."""
         sandbox = Sandbox(request["pod"])
-        # A leased pod is killed when the node's lease expires, because it may then run on another node.
+        # A pod that must never run twice is "leased". It is killed when the node's lease expires, which is
+        # the control plane's promise not to start the node's pods elsewhere for some time.
         sandbox.leased = request["leased"]
         self.cgroups.make(sandbox.pod, request["limits"])
         if self.node_rootfs is None:
@@ -235,7 +238,7 @@ class Forker(Serializable):
                     # Refreshes the list of the node's mounts, from which the container's root is built.
                     self.node_rootfs.read_mounts()
                 self._deny_devices(config)
-                # Gives volumes shared mount propagation where the container needs it, and lists them.
+                # Gives volumes shared mount propagation if the container asks, and adds them to this list.
                 volume_sources.share_volumes(config, sandbox.shared_volumes)
             if is_image:
                 # The view is what the container gets mounted at /sys/fs/cgroup.
@@ -308,6 +311,7 @@ class Forker(Serializable):
             # No cgroup enforces the rules, so the container must not get device files: it cannot create any,
             # and cannot use those that an image has, or that a pod has created in a volume on another node.
             security["capabilities"] &= ~_CAP_MKNOD
+            # This mounts the image and the volumes with nodev.
             config["no_devices_in_volumes"] = syscalls.is_host_root()
 
     def _start_preforked(
@@ -347,6 +351,7 @@ class Forker(Serializable):
         try:
             pid, pause_pid = preforked.start(
                 {**config, "cgroup_files": files},
+                # The second tag is for the container's pause process.
                 (tag, self.next_tag()),
                 sandbox.namespaces,
                 node,
@@ -371,7 +376,7 @@ class Forker(Serializable):
             if not self.unstarted:
                 self.spare_namespaces.make()
             if self._can_prefork(node):
-                # `has_time` allows further preparation, because no container is about to start.
+                # With `has_time`, no container is about to start, so page faults are taken in advance too.
                 self.preforked.fork(self.pid_namespaces, node, has_time=not self.unstarted)
             else:
                 # Starts only a pause process.
@@ -379,7 +384,8 @@ class Forker(Serializable):
 
     def _can_prefork(self, node: NodeRootfs) -> bool:
         # The node needs a working overlay of its root, with the layer that hides its /tmp, /run and /dev.
-        # Where processes are forked directly into their cgroups, none can exist before its cgroup does.
+        # If clone3 starts processes directly in their cgroups, a process cannot be forked before its cgroup
+        # exists, so none is forked in advance.
         return bool(node.overlay_options and node.has_node_layer and not self.cgroups.can_fork_into)
 
     def undo_preparation(self) -> None:

@@ -64,7 +64,10 @@ class _ResourceMatcher:
         self.selectors = MatchSelectors(match)
 
     def matching_form(self, attributes: Attributes) -> Resource | None:
-        """Returns the form in which the rules match a request, or None. Without rules, all requests match."""
+        """Returns the form in which the rules match a request, or None. Without rules, all requests match.
+
+        With the matchPolicy Equivalent, that may be another form of the kind than the client has used.
+        """
         if self._excluded and matching_form(self._excluded, self._is_equivalent, attributes):
             return None
         return matching_form(self._rules, self._is_equivalent, attributes) if self._rules else attributes.form
