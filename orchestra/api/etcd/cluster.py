@@ -51,7 +51,7 @@ class EtcdClusterService:
         if existing is None:
             raise EtcdError(MEMBER_NOT_FOUND)
         addresses = _peer_addresses(request.peerURLs)
-        # The other fields stay. A member is both a learner and a voter until its promotion is committed.
+        # The other fields stay. `is_learner` and `is_voter` are both true while a promotion is uncommitted.
         await self._backend.update_member(
             MemberInfo(
                 existing.id,

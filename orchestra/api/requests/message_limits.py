@@ -18,7 +18,7 @@ from orchestra.aio.rpc.status import abort
 from orchestra.base.errors import BadRequest, too_many_values
 from orchestra.objects.codec.wire import count_values
 
-# This is above the limit of every kind, so that a large object gets the error for its own kind's limit.
+# Each kind of API object has its own limit on values. This is higher, so that the error names that limit.
 OBJECT_VALUES_MAX: Final = 300_000
 # A transaction of etcd's API that is not nested has fewer than 4,000 values.
 ETCD_VALUES_MAX: Final = 10_000
@@ -48,7 +48,8 @@ def with_value_limit(
 ) -> Method:
     """Wraps a method so that it parses only requests of at most `values_max` values.
 
-    `refusal` is the status code and message for a larger request, in place of the default error.
+    `refusal` is the status code and message for a larger request, in place of the default error. Neither
+    argument applies to a method that takes a stream of requests, whose limit is `_STREAMED_VALUES_MAX`.
     """
     if method.streams_requests and descriptor.containing_service.name in _UNLIMITED_STREAMS:
         return method

@@ -99,7 +99,7 @@ class FlagSources:
         environment: Mapping[str, str] = os.environ,
     ) -> None:
         self.flags = _by_name(flags)
-        # Messages about variables that have the prefix but name no flag.
+        # Messages about variables that have the role's prefix, such as ORCHESTRA_AGENT_, but name no flag.
         self.warnings: list[str] = []
         self._options = options
         self._command_line = {name: _Value(getattr(options, name.replace("-", "_"))) for name in given_flags}

@@ -71,7 +71,8 @@ async def _delete(session: Session) -> int:
     grace_period = _grace_seconds(session)
     # This reads the objects that the command line names. `found.failures` has the errors of those that cannot
     # be read, and `ignore_missing` drops the NotFound errors among them. An object whose stored data is
-    # corrupt must still be deletable by name (`with_unreadable`). `custom` includes custom objects.
+    # corrupt must still be deletable by name (`with_unreadable`). With `custom`, the instances of CRDs are
+    # found too.
     found = await find(session, with_unreadable=True, custom=True)
     if options.ignore_not_found or options.all:
         found.ignore_missing()

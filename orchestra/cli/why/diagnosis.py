@@ -3,7 +3,7 @@
 The first command explains why an object is not healthy, and the second looks for problems in a whole cluster.
 The control plane's elected server (the leader) explains an object as a tree of "steps", such as Ingress,
 Service, pod and container. Each step has a state, a text, events and advice, and its `depth` in the tree. The
-steps contain no logs. Like the web dashboard, the command reads the logs itself, with the user's permissions.
+steps contain no logs. Like the web dashboard, this module reads the logs itself, with the user's permissions.
 """
 
 import asyncio

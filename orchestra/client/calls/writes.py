@@ -33,8 +33,8 @@ class WriteCalls(KindCalls):
     KindCalls provides discovery and `_call`, whose first argument picks the gRPC method from the stubs of
     one server (an "endpoint"). `write=True` forbids repeating a call that may have been executed.
 
-    If this client has just written a CustomResourceDefinition, a write of such a custom resource waits until
-    it is served. `_remember_if_definition` records those definitions, and returns its argument.
+    If this client has just written a CustomResourceDefinition, a write of an object of that kind waits until
+    the kind is served. `_remember_if_definition` records those definitions, and returns its argument.
     """
 
     _field_manager: str

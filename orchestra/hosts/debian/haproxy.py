@@ -123,8 +123,8 @@ def unpack(packed: PackedHAProxy, folder: Path) -> None:
 
 def _cache_path(arch: str, workspace: BuildWorkspace, archive: DebianArchive) -> Path:
     """Returns the path of an architecture's packed HAProxy in the cache."""
-    # The cache entry is a folder, because each lookup updates the entry's modification time. The file inside
-    # keeps its own, which records the last check for updates.
+    # The cache entry is a folder, because `workspace.cache_path` marks an entry as used by updating its
+    # modification time. The modification time of the file inside records the last check for updates.
     return (
         workspace.cache_path("haproxies", (arch, archive.url, _LAUNCHER_SCRIPT, _TARGET_PATHS))
         / "haproxy.tar.gz"
@@ -132,7 +132,7 @@ def _cache_path(arch: str, workspace: BuildWorkspace, archive: DebianArchive) ->
 
 
 def _packed_name(package_list: bytes) -> str:
-    """Returns the name of a packed HAProxy, given its package list. It also covers how it was packed."""
+    """Returns the name of a packed HAProxy, with a hash of its package list, launcher and path patterns."""
     return (
         HAPROXY_NAME_PREFIX
         + hashlib.sha256(package_list + _LAUNCHER_SCRIPT + ascii(_TARGET_PATHS).encode()).hexdigest()[:12]

@@ -5,8 +5,9 @@ machine's description (`MachineFacts`), and yields findings: a problem with its 
 a shell command that applies the remedy.
 
 A wrong clock is only a warning and never fatal, because neither Raft nor the cluster's certificates depend on
-the clocks. Clocks of other machines are given as offsets from the clock of the computer that runs the
-command. `facts.time_settings` has the lines that `timedatectl show` prints.
+the clocks. A `ClockOffset` says how far a machine's clock is ahead of the local clock, that of the computer
+that runs the command. It is a range, because the exact moment of the reading is unknown.
+`facts.time_settings` has the lines that `timedatectl show` prints.
 """
 
 from collections.abc import Iterator, Sequence

@@ -3,7 +3,8 @@
 Whenever a file in the folder is saved, it builds an image of the folder, pushes that to the cluster's
 registry, and updates a Deployment. It prints the pod's state and output, and the URL at which it answers.
 
-An `ImageTree` is a built image: its manifest with the config and the layers.
+An `ImageTree` is a built image: its manifest with the config and the layers. A "version" of the program is
+the result of one build.
 """
 
 import asyncio
@@ -143,7 +144,7 @@ class WatchedFolder:
             await self._is_ready.wait()
             self._is_ready.clear()
             try:
-                # Creates the Ingress and requests its host. Each line has a URL that works, or a warning.
+                # Creates the Ingress and tests it over HTTP. Each line has a URL that works, or a warning.
                 lines = await ingresses.report_urls(await ingresses.create_for([service]))
             except OrchestraError as error:
                 lines = [f"warning: cannot give {self._name} a name under localhost: {error}"]
@@ -189,7 +190,7 @@ class WatchedFolder:
         """Builds the folder's image, and deploys it unless it equals the one that runs."""
         # A workspace is the scratch folder and the cache of a build.
         with open_workspace(self._say) as workspace:
-            # The check looks for nodes that cannot run the image.
+            # Besides building the image, this looks for nodes that cannot run it.
             image, command, _, _, warnings = await build_and_check(recipe, workspace)
             pinned_image = f"{self._name}@{image.descriptor.digest}"
             if pinned_image == self._image:

@@ -18,8 +18,8 @@ from orchestra.images.building.layers import fingerprint
 from orchestra.images.building.text_files import is_plain, lines_of, write_lines
 from orchestra.images.workspace import BuildWorkspace
 
-# Matches the start of a line. Group 1 is the option, if any. Group 2 is the first word after it, without a
-# leading `file://`, or `name @` in a line without an option; it may be a path.
+# Matches the start of a line. Group 1 is the option, if any. Group 2 is the first word after it, which may be
+# a path. It excludes a leading `file://` and, in a line without an option, a leading `name @`.
 _LINE: Final = re.compile(r"\s*(--[\w-]+|-\w)?[\s=]*(?(1)|(?:[^\s#]+\s*@\s*)?)(?:file:(?://)?)?([^\s;#\[]+)")
 _INCLUDES: Final = ("-r", "--requirement", "-c", "--constraint")
 _LINKS: Final = ("-f", "--find-links")

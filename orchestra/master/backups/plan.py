@@ -64,7 +64,10 @@ def due_time(schedule: Schedule, last: int, now: int) -> int | None:
 
 
 def stored_for(due: int, new: Backup, stored: Iterable[Backup]) -> Backup | None:
-    """Returns the backup that an interrupted attempt has already stored for the time `due`, if any."""
+    """Returns the backup that an interrupted attempt has already stored for the time `due`, if any.
+
+    `new` is the backup that the current attempt has taken, and `stored` lists those at the destination.
+    """
     own = (each for each in stored if each.series == new.series)
     return max((each for each in own if due <= each.taken <= new.taken + SKEW_SECONDS), default=None)
 

@@ -142,8 +142,8 @@ class SchemaNode:
         self.has_rules = False
         self.constraints = NO_CONSTRAINTS
         self.rules: tuple[ValidationRule, ...] = ()
-        # A cache that `programs.py` fills at first use. The key is whether the node is used as the root of an
-        # object, which changes the type of the CEL variable `self`.
+        # A cache that `programs.py` fills at first use. The key is whether the node is used as the schema of
+        # a whole API object, for which the CEL variable `self` also has apiVersion, kind and metadata.
         self.compiled_rules: dict[bool, tuple[CompiledValidationRule, ...]] | None = None
 
     def child(self, name: str) -> "SchemaNode | None":

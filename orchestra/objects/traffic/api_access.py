@@ -31,8 +31,8 @@ def api_servers(endpoints: core.Endpoints | None) -> frozenset[ApiServer]:
     """Returns the masters that the Endpoints object `kubernetes` lists, ignoring addresses of pods.
 
     That object is safe to trust because the leading master reverts every edit of it. EndpointSlices are not:
-    any user who may write one in the namespace `default` could label it for that Service, and so open its
-    ports in the policies of every namespace.
+    any user who may write one in the namespace `default` could label it for the Service `kubernetes`, and so
+    open the ports that it lists in the policies of every namespace.
     """
     if endpoints is None:
         return frozenset()

@@ -2,9 +2,9 @@
 
 That takes a hundredth of the time of running the nft program. `installer.py` uses it. `table.py` describes
 the sets, and defines an `Element` as (key, type of its second attribute, bytes of that attribute). That type
-is NOTHING if there is no such attribute, VALUE for a map's value, LAST_KEY for the end of a range, and
-otherwise the type for an element's flags. A `SetChange` is (name of a set, whether to add or else to delete,
-elements). A netlink `Request` is (message type, flags, body).
+is NOTHING if there is no such attribute, VALUE for a map's value, LAST_KEY for the end of a range, or FLAGS
+for the element's flags. A `SetChange` is (name of a set, whether to add or else to delete, elements). A
+netlink `Request` is (message type, flags, body).
 
 All methods block, and raise OSError. Source: linux/netfilter/nf_tables.h.
 """
@@ -135,10 +135,10 @@ def _request(table: str, name: str, is_added: bool, elements: Sequence[Element])
 
 @cache
 def _element_headers(key_size: int, second_type: int, second_size: int) -> tuple[bytes, bytes]:
-    """Returns the attribute headers that precede an element's key, and those that precede its second part.
+    """Returns the headers that precede an element's key, and those that precede its second attribute's bytes.
 
-    They depend only on the sizes, so they are cut out of an element full of zeros, once. Both sizes must be
-    multiples of 4, so that there is no padding.
+    They do not depend on the contents, so they are cut out of an element full of zeros, once. Both sizes must
+    be multiples of 4, so that there is no padding.
     """
     second = b""
     if second_type in (VALUE, LAST_KEY):

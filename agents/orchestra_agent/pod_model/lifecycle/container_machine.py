@@ -189,7 +189,7 @@ class ContainerMachine:
 
     def _on_post_start_done(self, container: ContainerState, event: PostStartDone, now: Moment) -> None:
         if container.post_start_done:
-            # After a restart, the node's daemon repeats a hook whose outcome it does not know, so two
+            # When the node's daemon itself restarts, it repeats a hook whose outcome it does not know, so two
             # outcomes can arrive.
             return
         if event.message:
@@ -275,6 +275,8 @@ class ContainerMachine:
 
     def _end_run(self, container: ContainerState, termination: Termination, now: Moment) -> None:
         """Records how a run has ended, and decides whether and when the container restarts."""
+        # A failed liveness or startup probe restarts the container whatever its exit code, unless its restart
+        # policy is Never.
         probe_forces_restart = container.probe_forces_restart
         restart_requested = container.restart_requested
         container.start_blocked = False
@@ -460,6 +462,7 @@ class ContainerMachine:
             return
         probe_name = event.probe.value.capitalize()
         if event.errored:
+            # The probe could not be executed, which counts neither as a success nor as a failure.
             message = f"{probe_name} probe errored and resulted in unknown state: {event.message}"
             self._record(container, "Warning", "Unhealthy", message)
             return

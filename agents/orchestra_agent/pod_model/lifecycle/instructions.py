@@ -98,8 +98,8 @@ class SetTimer:
 class AwaitDrain:
     """The deleted pod now waits until no node routes connections to it, before its containers are stopped.
 
-    This is only a marker, and the worker does nothing for it. The wait ends when the master confirms that, or
-    when a timer expires.
+    This is only a marker, and the worker does nothing for it. The wait ends when the master confirms that the
+    nodes have stopped routing to the pod, or when a timer expires.
     """
 
 

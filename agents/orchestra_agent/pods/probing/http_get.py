@@ -4,7 +4,7 @@ The size of everything that it reads is limited. The library h11 parses the resp
 first request, so the agent (the node daemon, like the kubelet) never loads it on a node without HTTP probes.
 Likewise, `lazy_pattern` is a `re.compile` that compiles at the first use.
 
-Source: Kubernetes' pkg/probe/http, also for the messages.
+Source: Kubernetes' pkg/probe/http, also for the error messages.
 """
 
 import asyncio
@@ -163,8 +163,8 @@ async def connect(host: str, port: int) -> socket.socket:
 
     Raises: HttpFailure.
     """
-    # An agent that runs without root reaches pods only from a separate network namespace. `socket_towards`
-    # creates the socket in the namespace from which `host` is reachable.
+    # If the agent runs without root, it reaches pods only from a network namespace other than its own.
+    # `socket_towards` creates the socket in the namespace from which `host` is reachable.
     connection = netns.socket_towards(host, socket.SOCK_STREAM)
     try:
         await asyncio.get_running_loop().sock_connect(connection, (host, port))

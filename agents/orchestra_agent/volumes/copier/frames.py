@@ -1,4 +1,4 @@
-"""The transport between the sender and the receiver of a volume copy (`sender.py` and `receiver.py`).
+"""The transport between `sender.py` and `receiver.py`, which copy the files of a volume incrementally.
 
 They exchange `Frame` messages of trees_v1.proto over a pair of byte streams. Each message is preceded by its
 length, as four bytes in big-endian order. A frame with the field `end` ends one side's turn to send.

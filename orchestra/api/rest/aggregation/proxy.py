@@ -41,9 +41,9 @@ async def forward(
     # Give up the request's seat in API Priority and Fairness: the server may hang, or call the API itself.
     CURRENT_FLOW_ACCOUNT.get().release_seat()
     try:
-        # `for_user` selects a pool of connections apart from those for the master's availability checks.
-        # UNARY_SECONDS_MAX is the timeout of an ordinary API call. For a stream it covers only the wait for
-        # the response's headers.
+        # `for_user` selects the pool of connections for users' requests. The master's own availability checks
+        # of the server use a separate pool. UNARY_SECONDS_MAX is the timeout of an ordinary API call. For a
+        # stream it covers only the wait for the response's headers.
         async with pools.exchange(
             aggregated_server(service), outbound, UNARY_SECONDS_MAX, is_stream=is_stream, for_user=True
         ) as connection:

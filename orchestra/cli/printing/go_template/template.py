@@ -2,7 +2,7 @@
 
 It counts the evaluation steps, so that no template runs forever. The terms (action, pipeline, dot) are those
 of Go's text/template. A `Body` is a sequence of literal texts and actions. An action such as `if` encloses
-two of them: its `body`, and `otherwise`, which is the part after `{{else}}`.
+two bodies: its `body`, and `otherwise`, which is the part after `{{else}}`.
 """
 
 from collections import ChainMap
@@ -40,7 +40,7 @@ class GoTemplate:
             ) from None
 
     def fill(self, data: Any, steps: int = STEPS_MAX) -> str:
-        """Returns the template's output for `data`. Bytes that are not UTF-8 come as surrogates.
+        """Returns the template's output for `data`. Invalid UTF-8 in it is decoded with "surrogateescape".
 
         Raises: OrchestraError if the template does not fit the data, or takes more than `steps` steps.
         """

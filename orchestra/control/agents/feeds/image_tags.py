@@ -26,12 +26,12 @@ class TagFeed:
         # This yields the record of every existing tag, and then each change.
         async for key, record in image_records.follow(self._store, image_records.TAGS):
             if record is None:
-                # A deleted tag is not announced, so the update is empty. Nodes keep the image that they have
-                # under this name.
+                # A deleted tag is not announced, so the message for the agents is b"". Nodes keep the image
+                # that they have under this name.
                 self._rounds.remove(key, b"")
                 continue
             tag = agent.ImageTag(name=f"{record.repository}:{record.name}", digest=record.digest)
             order = agent.Order(object=agent.OrderedObject(image_tag=tag))
             # ALWAYS_NEW is a revision so high that every agent gets the tag again when it reconnects. With
-            # ALL_PODS, the change reaches a node before any later pod of any namespace.
+            # ALL_PODS, a node gets this change before any pod, of any namespace, that is sent to it later.
             self._rounds.put(key, agent.Orders(orders=[order]).SerializeToString(), ALWAYS_NEW, ALL_PODS)

@@ -1,8 +1,8 @@
 """Finds the pods that serve an admission webhook which has to admit these same pods.
 
 If such a webhook fails closed and all its pods are deleted, no replacement can ever be created. So the taint
-eviction controller keeps the last of them on a lost (unreachable) node. The health checks of webhooks in
-`api.requests.extension_checks` also use this module, to recognize such a webhook.
+eviction controller leaves them on a lost (unreachable) node unless one of the webhook's pods is ready. The
+health checks in `api.requests.extension_checks` also use this module, to recognize such a webhook.
 """
 
 from collections.abc import Container, Mapping, Sequence
@@ -61,8 +61,8 @@ async def irreplaceable_pod_uids(
 ) -> set[str]:
     """Returns the uids of those `pods` whose replacements their own webhook would block, because it is down.
 
-    `pods` are about to be evicted from a lost node. `cut_off_nodes` names further lost nodes, whose pods
-    count as not ready even though their statuses may not show that yet.
+    `pods` are about to be evicted from a lost node. `cut_off_nodes` names the nodes that were lost in a mass
+    failure. Their pods count as not ready, even though their statuses may not show that yet.
     """
     namespaces = {pod.metadata.namespace for pod in pods}
     uids = set[str]()

@@ -2,8 +2,8 @@
 
 Orchestra's built-in provisioner stores each volume on one node. The controller moves volumes to other nodes,
 takes snapshots, and *replicates* volumes: it periodically copies them to a second node, for failover. The
-functions in `plans.copies` make its decisions. A volume's tasks are recorded in one of its annotations, which
-`read_copies` parses.
+functions in `plans.copies` make its decisions. A *task* is one move, snapshot or the like. An annotation of
+the volume, which `read_copies` parses, records its current task (`task`) and its last one (`ended`).
 
 The input for one volume is a `VolumeObserved`. It comes from the informers' caches, from what the controller
 remembers, and from `context.liveness`, which tracks the connection of each node's agent (its kubelet). It
@@ -36,8 +36,8 @@ from orchestra.store.volume_caches import VolumeCaches
 
 # The most volumes that are copied to their replicas at the same time.
 CONCURRENT_REPLICATIONS_MAX: Final = 4
-# The index of volumes by the ids of their current and their last task (a move, a snapshot or the like).
-# Volumes that move together share an id.
+# The index of volumes by the ids of their current and their last task. Volumes that move together share an
+# id.
 _BY_TASK: Final = "volume-task"
 
 # A function of the pods to place, a node, and the pods that are on that node already. It returns the
@@ -47,7 +47,7 @@ WhyUnplaced = Callable[[Sequence[core.Pod], core.Node, Sequence[core.Pod]], str]
 
 @dataclass(slots=True)
 class VolumeMemory:
-    """What the controller remembers about a volume. It is lost when the controller changes masters."""
+    """What the controller remembers about a volume. It is lost when another master becomes the leader."""
 
     # The consecutive failures of each job, such as a task or the replication, by the job's name.
     failures: dict[str, JobFailures] = field(default_factory=dict)
@@ -136,7 +136,8 @@ class VolumeObserver:
             {} if found is None else found.parameters,
             now_ns=clock.monotonic_ns(),
             wall_seconds=clock.wall_ns() // NS_PER_SECOND,
-            # How long an agent may be disconnected before it stops the pods that must never run twice.
+            # How long an agent may be disconnected before it stops the pods that must never run twice at
+            # once, such as those of StatefulSets.
             lease_ns=self._context.lease_ns,
             failures=memory.failures,
             replicated_ns=memory.replicated_ns,

@@ -70,9 +70,10 @@ class EtcdTerm:
 
 
 class EtcdElection:
-    """Implements `LeaderElection`. The master is a candidate inside `async with`; keep the store open longer.
+    """Implements `LeaderElection`. The master is a candidate inside `async with`.
 
-    Closing it resigns, so that another master takes over immediately.
+    Closing the election resigns, so that another master takes over immediately. Close `store` only
+    afterwards.
 
     name, address: this master's name and API address, which the other masters see while it leads.
     ttl_seconds: how long the key of a dead leader remains; at least 2.
@@ -99,6 +100,7 @@ class EtcdElection:
         self._term: EtcdTerm | None = None
         # Set, and then replaced by a new event, at each change of the leader.
         self._changed = asyncio.Event()
+        # Wakes the callers of `won`. It is set when a term begins, and when the election is closed.
         self._won = asyncio.Event()
         self._closed = False
         # The id of this master's lease, or 0 if it has none.
@@ -184,14 +186,14 @@ class EtcdElection:
         return (result.kvs[0] if result.kvs else None), result.revision
 
     async def _create_key(self, revision: int) -> None:
-        """Tries to create the key, and leads if that works."""
+        """Tries to create the key, which was absent at etcd's `revision`, and leads if that works."""
         if self._lease:
             await self._renew()
         else:
             requested_ns = self._clock.monotonic_ns()
             self._lease = await self._store.lease_grant(self._ttl_seconds)
             self._renewed_ns = requested_ns
-        # "term" numbers the terms in ascending order. It is etcd's revision when the key was found absent.
+        # The field "term" grows from one term to the next. It is lower than the term's `EtcdTerm.revision`.
         value = {"name": self._me.name, "address": self._me.address, "term": revision}
         absent = Compare(LEADER_KEY, CompareTarget.CREATE, CompareResult.EQUAL, 0)
         put = Put(LEADER_KEY, json.dumps(value).encode(), self._lease)
@@ -209,7 +211,7 @@ class EtcdElection:
 
         Either the response to the key's creation was lost, and the term starts now. Or this master has ended
         the term while the lease was still valid. Then it revokes the lease, because resuming that term would
-        make etcd accept its late writes.
+        make etcd accept delayed writes that were sent before the term ended.
         """
         if revision == self._last_term_revision:
             lease = self._lease

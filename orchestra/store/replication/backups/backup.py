@@ -12,7 +12,7 @@ A `MemberIdentity` has the ids of a Raft member and of its cluster, and a `Boots
 member list for a new member. `Disk` is an interface to the file system, and `SystemDisk` is the real one.
 
 A file that `etcdctl snapshot save` fetched from Orchestra is accepted too. It has the same bytes, padded to
-whole pages, and followed by their SHA-256.
+a multiple of 512 bytes, and followed by their SHA-256.
 
 The command line and `master/backups` call this module. All functions but `backup_parts` block.
 """

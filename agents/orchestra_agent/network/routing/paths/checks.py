@@ -13,6 +13,9 @@ its results. There are two levels of probing:
 
 A diagnosis can result in a route override: a smaller MTU, or the VXLAN tunnel instead of a direct route. The
 node that switches to the tunnel asks the other node, through the tunnel, to do the same.
+
+In a `PeerPath`, `mtu` is the full MTU: that of the network device through which the path's packets leave.
+`can_route_directly` says whether a direct route is possible and allowed. If not, the path uses the tunnel.
 """
 
 import asyncio
@@ -66,8 +69,9 @@ class _PathState:
     # does not set this to False, but the diagnosis that follows can.
     is_replying: bool | None = None
     has_ever_replied: bool = False
-    # Whether routine probes have to be AGENT_PING, which the other node's agent answers, because that node's
-    # kernel or firewall ignores pings.
+    # Whether routine probes have to be AGENT_PING, because the other node's kernel or firewall may ignore
+    # pings. Both that node's agent and its kernel answer an AGENT_PING. Only the kernel answers a
+    # KERNEL_PING.
     needs_agent_ping: bool = False
     # The path is not diagnosed again before this time.
     next_diagnosis_at: float = 0.0
@@ -160,9 +164,9 @@ class PathChecks:
 
     async def run(self) -> None:
         """Sends probes and runs diagnoses until it is cancelled."""
-        # A task of an earlier run that was cancelled before it started has not removed its entry.
+        # If `run` was cancelled earlier, a diagnosis that had not started yet has not removed its entry.
         self._diagnoses.clear()
-        # An earlier run was cancelled while it waited for replies.
+        # The cancellation may also have left probes that wait for replies.
         self.prober.forget_all()
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._serve_probe_requests())
@@ -288,8 +292,8 @@ class PathChecks:
             if health.is_healthy:
                 del self._suspects[cidr]
                 state.health = None
-                # The routine probe may have been lost because the other kernel ignores pings. The next one
-                # shows whether that is so.
+                # The routine probe may have been lost because the other kernel ignores pings. If that kernel
+                # answers the next routine probe, `_routine_tick` resets this.
                 state.needs_agent_ping = True
             elif not (state.has_ever_replied or state.was_ready):
                 del self._suspects[cidr]
@@ -352,9 +356,9 @@ class PathChecks:
             self._generalize_tunnel()
 
     def _generalize_tunnel(self) -> None:
-        """Switches the undiagnosed paths to the tunnel, if the network seems to drop all pod addresses.
+        """Switches the undiagnosed paths to the tunnel, if no direct route seems to work.
 
-        Many clouds do that, and diagnosing each pair of nodes would take long there.
+        Many clouds drop all packets with pod addresses, and diagnosing each pair of nodes would take long.
         """
         if sum(override.use_tunnel for override in self.overrides.values()) < _TUNNELS_TO_GENERALIZE:
             return

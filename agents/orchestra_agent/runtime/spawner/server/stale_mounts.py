@@ -1,8 +1,8 @@
 """Unmounts the spawner's copies of file systems that the node has unmounted.
 
-The spawner, the parent of all containers, has its own mount namespace. Where the machine's mounts are
-private, as without systemd, `umount` does not reach it. Its copy would keep the disk in use, and unsafe to
-unplug.
+The spawner, the parent of all containers, has its own mount namespace, with a copy of each of the node's
+mounts. Where the node's mounts are private, as without systemd, `umount` on the node leaves that copy
+mounted. The copy would keep the disk in use, and unsafe to unplug.
 """
 
 from __future__ import annotations
@@ -24,7 +24,8 @@ class StaleMounts:
 
     def __init__(self, poller: Poller) -> None:
         self._poller = poller
-        # A descriptor of the agent's mountinfo, or -1. It still works after that agent has exited.
+        # A descriptor of /proc/PID/mountinfo of the agent, or -1. It works even after that process has
+        # exited.
         self._mountinfo = -1
 
     def follow(self, agent: str, node: NodeRootfs, preforked: PreforkedProcesses) -> None:
@@ -39,7 +40,8 @@ class StaleMounts:
             has_detached = self._detach_stale(node.data_directory)
             node.read_mounts()
             # Processes that were forked in advance for future containers have copies too. They are only ended
-            # for a relevant change, because a runc on the same machine changes the mount table at each start.
+            # for a relevant change, because a runc on the same machine changes the mount table whenever it
+            # starts a container.
             if has_detached or mounts_before != node.host_mounts:
                 preforked.end()
 
