@@ -43,8 +43,8 @@ class RecursiveMemo(dict[K, V]):
     """Caches values that may contain themselves, such as the description of a recursive message type.
 
     `new` returns an empty value for a key. `fill` completes that value, and may look up any key meanwhile.
-    The event loop and worker threads share the cache, so only the thread that fills a value can see it
-    unfinished.
+    Several threads may share the cache. While one fills a value, others that look it up wait for a lock, and
+    so never see it unfinished.
     """
 
     def __init__(self, new: Callable[[K], V], fill: Callable[[K, V], None]) -> None:
@@ -53,7 +53,7 @@ class RecursiveMemo(dict[K, V]):
         self._fill = fill
         self._lock = RLock()
         # The values that the current outermost lookup has created. They may refer to each other, so they are
-        # published together.
+        # added to the dictionary together, once all are filled.
         self._unfinished: dict[K, V] = {}
 
     def __missing__(self, key: K) -> V:

@@ -4,10 +4,11 @@ The control plane here is the controllers and the scheduler. `orchestra master` 
 opens the store and calls `serve`. `assemble` creates the components and connects them. If the master splits
 into several processes, each child process calls `assemble` too (see `processes/child.py`).
 
-`live` holds the current settings, which change when the configuration is reloaded. The gate (`backend.gate`)
-is the access control that authenticates, rate-limits and authorizes every call. An actor is a background task
-that a `Supervisor` restarts after a crash. `registry` is the built-in registry for container images, and
-`network` has the cluster's address ranges for pods and Services. An agent is a node daemon, like the kubelet.
+`backend` is the open key-value store (the embedded Raft store, or etcd), with the masters' leader election.
+Its `gate` is the access control that authenticates, rate-limits and authorizes every call. `live` holds the
+current settings, which change when the configuration is reloaded. An actor is a background task that a
+`Supervisor` restarts after a crash. `registry` is the built-in registry for container images, and `network`
+has the cluster's address ranges for pods and Services. An agent is a node daemon, like the kubelet.
 """
 
 import asyncio
@@ -82,7 +83,8 @@ async def run_master(live: LiveSettings[MasterSettings], stop: asyncio.Event) ->
         store = backend.store
         if isinstance(store, LocalStore):
             # Tell the collector how much of the heap the in-memory store accounts for, which is not garbage.
-            # `machine` is the store's state machine, whose length is its number of keys.
+            # `machine` is the store's state machine, whose length is its number of keys. Its `history` has
+            # the past changes of keys.
             collector.count_records = lambda: len(store.machine) + len(store.machine.history)
         try:
             with (
@@ -213,7 +215,8 @@ async def assemble(
     async with Supervisor("master") as supervisor, contextlib.AsyncExitStack() as stack:
         parts = MasterParts(backend, live, supervisor)
         parts.started_seconds = started_seconds or clock.wall_ns() // NS_PER_SECOND
-        # `secrets` is the encrypting store below `objects`. `changes` records writes for the dashboard.
+        # `objects` stores API objects. It writes through `secrets`, a layer over the key-value store that
+        # encrypts. `changes` records writes for the dashboard.
         objects, secrets, changes = await start_access(
             backend, settings, supervisor, clock, is_parent=is_parent
         )
@@ -285,8 +288,8 @@ def _open_registry(
     registry = RegistryService(
         backend.store,
         backend.gate,
-        # The images are kept in FOLDER. On etcd nothing locks the data directory. Another master may use it
-        # too, even one of another cluster, and each would remove the other's blobs as garbage.
+        # The images are kept in FOLDER. On etcd the master's name is appended, because nothing locks the data
+        # directory then. Two masters that shared the folder would remove each other's blobs as garbage.
         settings.data_dir / (f"{FOLDER}-{settings.name}" if settings.etcd else FOLDER),
         backend,
         (host_of(settings.listen), host_of(settings.advertise), *settings.tls_names),

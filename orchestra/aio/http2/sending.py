@@ -56,7 +56,8 @@ class Sender:
         self._flush_bytes_left = limits.flush_bytes
         # Whether the socket's write buffer is full.
         self._paused = False
-        # Frames other than DATA are written even while paused. `Http2Connection` limits this count.
+        # The bytes that `take_output()` has returned during the current pause, which holds back only DATA
+        # frames. `Http2Connection` fails the connection if they exceed a limit.
         self.paused_output_bytes = 0
         # The connection-level flow-control window for sending.
         self._connection_window = frames.WINDOW_BYTES_DEFAULT
@@ -70,7 +71,8 @@ class Sender:
         self.ready_streams: OrderedDict[int, Http2Stream] = OrderedDict()
         # An HPACK table size update that must precede the next header block, or b"".
         self._table_update = b""
-        # Header blocks up to this size take the fast path. It is 0 while a table size update is due.
+        # A header block up to this size is sent as one frame, without `_send_long_block`. It is 0 while a
+        # table size update is due, because only that method sends the update.
         self._fast_path_block_bytes = frames.FRAME_BYTES_DEFAULT
         self._is_header_table_disabled = False
         # The ID of the last stream that this side has opened. A client starts at -1, so its first ID is 1.
@@ -345,8 +347,9 @@ class Sender:
             pending[0] = (data[size:], flags)
             self.output += (HEADER.pack(size << 8, 0, stream.id), data[:size])
             if size < SMALL_DATA_FRAME_BYTES:
-                # A peer whose small window forces such short frames causes extra work. `charge` could raise
-                # an error, which only the parser of received frames handles. Its next call sees this cost.
+                # A peer whose small window forces such short frames causes extra work. `charge` is not called
+                # here, because it could raise an error that only the parser of received frames handles. The
+                # next call of `charge` finds the raised level.
                 self._overhead.level += FRAME_COST
             return
         pending.popleft()

@@ -39,8 +39,8 @@ DRAINED: Final = 9
 # which to call `ControlFrames.answer_ping`.
 PING_DELAYED: Final = 10
 
-# What waits in a stream for flow control: (payload, flags) for data, and last perhaps (block, None) for
-# trailers.
+# The frames of a stream that wait for flow control. Each DATA frame is (payload, frame flags). Trailers, if
+# any, come last, as (encoded header block, None).
 PendingFrames = deque[tuple[bytes | memoryview, int | None]]
 
 

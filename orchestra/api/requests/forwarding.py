@@ -30,11 +30,13 @@ _SESSION: Final = path_of(agent.DESCRIPTOR.services_by_name["Agents"].methods_by
 
 
 class Forwarding:
-    """A master's connection to the current leader. Errors, deadlines and cancellation pass through unchanged.
+    """A master's connection to the leader. Deadlines, cancellation and the leader's errors pass through it.
 
-    `name` is this master's name, and `leader` returns the current leader. The methods take the `context` of
-    the incoming gRPC call. For any other request it is None, and the leader's errors are raised as ApiErrors.
-    `tls` returns the current TLS settings for an address, or None for plain text.
+    `name` is this master's name, and `leader` returns the current leader. `tls` returns the current TLS
+    settings for an address, or None for plain text.
+
+    The methods take the `context` of the incoming gRPC call. If the request did not arrive over gRPC, such as
+    one to the REST API, `context` is None, and the leader's errors are raised as ApiErrors.
     """
 
     def __init__(self, name: str, leader: Callable[[], Leader | None], tls: TlsFor = no_tls) -> None:
@@ -189,6 +191,7 @@ class Forwarding:
         if leader is not None and leader.name == self._name:
             address = self.own_control_plane()
             if address:
+                # Forward to the control plane process. The empty name passes the check for `_name` below.
                 leader = Leader("", address)
         if leader is None or not leader.address or self._closed:
             raise _unavailable("no master leads now: check that a majority of them runs")

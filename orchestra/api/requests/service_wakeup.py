@@ -3,8 +3,8 @@
 Orchestra can scale an idle workload to zero, and scales it up again when its Service is used. The REST API's
 proxy and the calls to webhooks go directly to pods, so they report their use to the leader (the master that
 runs the controllers). They make a streaming call with a `UseRequest`: the leader keeps the workload running
-while that call is open, and sends a message on it once an endpoint is ready. `PodStreams`, which opens the
-streams of exec and port-forward, also makes this call.
+while that call is open, and sends a message on it once an endpoint is ready. The call is made through
+`PodStreams.open`, which also opens the streams of exec and port-forward, and forwards calls to the leader.
 """
 
 import asyncio
@@ -75,4 +75,5 @@ async def keep_service_awake(
 
 
 async def _no_inputs() -> AsyncIterator[bytes]:
+    """Yields the client's side of the call: a single message, which says that no input follows."""
     yield streams.StreamInput(end=True).SerializeToString()

@@ -31,7 +31,8 @@ from orchestra.pb import insight_v1_pb2 as pb
 M = TypeVar("M", bound=Message)
 
 _HEADERS: Final = (("content-type", formats.JSON), ("cache-control", "no-store"))
-# A larger message is encoded in a thread.
+# A larger overview update is converted to JSON in a thread. For other replies, the limit is a quarter of
+# this.
 _LARGE_BYTES: Final = 32 << 10
 
 
@@ -126,7 +127,7 @@ def _json_with_cached_items(message: Message, field: str, json_of: Callable[[byt
 
 
 # A changed card has mostly the same pods as before, and all open dashboards get the same cards and often the
-# same updates. So the JSON is cached at all three levels. Together these caches take about 2 MB.
+# same updates. So the JSON of pods, of cards and of updates is cached. The three caches take about 2 MB.
 @lru_cache(maxsize=4096)
 def _pod_json(pod: bytes) -> bytes:
     return _json(pb.Pod.FromString(pod))

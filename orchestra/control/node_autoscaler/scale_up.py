@@ -6,8 +6,8 @@ request them from the provider. A shape's *record* has its open orders and recen
 unrelated: it is the scheduler's summary of a pod's requests and constraints.
 
 A node that the autoscaler removes goes through *stages*, of which the first is *draining*: its pods are
-evicted. A node is *usable* if it is Ready, and has no taint for a bad condition. `plan.fill_plan` runs this
-module, with the cluster's current state as `ScalingInput`.
+evicted. A node is *usable* if it is Ready, and has no `node.kubernetes.io/` taint, such as memory-pressure,
+except that of a cordon. `plan.fill_plan` runs this module, with the cluster's state as `ScalingInput`.
 """
 
 from collections import Counter
@@ -50,7 +50,7 @@ class ScaleUpPlanner:
         self._ordered: dict[str, str] = {}
         # By shape: the number of its nodes, including ordered nodes.
         self._sizes: Counter[str] = Counter()
-        # By shape: a working node on which simulated nodes are modelled, if there is one.
+        # By shape: a usable real node, if there is one, from which the shape's simulated nodes are derived.
         self._examples: dict[str, core.Node | None] = {}
         # By shape: the name of its newest schedulable node, or "".
         self._newest: dict[str, str] = {}
@@ -124,7 +124,7 @@ class ScaleUpPlanner:
             self._model.set_cordon(name, is_cordoned=False)
             if not self._model.rejection_reason(pod, name):
                 self._draining.remove(name)
-                # The stage "" cancels the node's removal.
+                # The value is the new stage and the reason for it. The stage "" cancels the node's removal.
                 self._plan.stages[name] = "", f"pod {name_of(pod)} needs it"
                 return name
             self._model.set_cordon(name, is_cordoned=True)
@@ -169,6 +169,7 @@ class ScaleUpPlanner:
         if self._sizes[shape.name] >= shape.max_nodes:
             return f"the shape is at its max of {shape.max_nodes}"
         if record.is_backing_off(self._cluster.now):
+            # Ordering pauses after a failure. `problem` describes the last one.
             return record.problem
         return f"{ADDED_MAX} nodes are being ordered first" if len(self._ordered) >= ADDED_MAX else ""
 

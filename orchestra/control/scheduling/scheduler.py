@@ -9,10 +9,12 @@ A "shape" has the fields of a pod that affect scheduling. A pod's "key" is its n
 is a PersistentVolumeClaim. The cache has these parts:
 
 - `view` is the model of nodes and pods, and `cycle` the algorithm that chooses a node in it.
+- `queue` has the keys of the pending pods. `unschedulable` groups those that fit no node by their shape.
 - `dirty` has the objects with changes to apply, as (numeric id of the kind, namespace, name).
 - `reserved` has the pods that the view has on a node, but that the informer still shows as unbound.
-- `uids` has each pod's uid by its key, and `previous_nodes` the node on which a pod was reserved before its
-  current attempt.
+- `uids` has each pod's uid by its key.
+- `previous_nodes` has the node on which a pod was reserved before the current attempt to place it. It is
+  needed if DecisionPaused interrupts that attempt, because the reservation has been released by then.
 - `assumed` has the pods whose binding is being written, or has not reached the informer yet.
 - `preparing` has the pods that cannot be bound yet, and for which `Binder.prepare` is making other writes: it
   evicts their victims, requests their volumes, or reports them as unschedulable.
@@ -77,9 +79,9 @@ ROUND_NS = NS_PER_SECOND // 10
 WORK_BUDGET_UNITS = 1500
 
 _Write = Callable[[], Coroutine[None, None, None]]
-# Yields to the event loop once a time budget for this iteration is spent. `for_cache` selects the budget of
-# the informers, because the scheduler is a single task, and would starve if it had to share the general one
-# with the hundreds of tasks that create pods.
+# Yields to the event loop once a time budget for the event loop's current iteration is spent. `for_cache`
+# selects the budget of the informers, because the scheduler is a single task, and would starve if it had to
+# share the general one with the hundreds of tasks that create pods.
 _yield_if_due = partial(yield_if_due, for_cache=True)
 
 
@@ -233,7 +235,7 @@ class Scheduler:
         await run_workers(self._run_round, count=1, author=SCHEDULER)
 
     async def _run_round(self) -> None:
-        """Runs one round. If one of its writes waits for a webhook, the next round starts concurrently."""
+        """Runs one round. If a write waits for a webhook, `run_workers` starts the next round meanwhile."""
         # A NetworkPolicy or a namespace that was stored before a pod must be known when the pod is scheduled.
         revision = self._pods.revision
         await self._policies.catch_up(revision)
@@ -271,7 +273,8 @@ class Scheduler:
         """Schedules up to BATCH pods. Returns False if none was due."""
         cache = self._cache
         began_ns = self._clock.monotonic_ns()
-        # A pod's failure on a node lowers that node's score for the pod's replacements, for a limited time.
+        # After a pod has failed on a node, that node has a lower score for the pods of the same controller,
+        # for a limited time. This ends the penalties whose time is over.
         cache.view.expire_failures(began_ns)
         writes: list[_Write] = []
         is_due = False
@@ -335,6 +338,7 @@ class Scheduler:
             return True
         cache.preparing.add(uid)
         if node is not None and preemption is None:
+            # Count the claims' sizes as used on the node, although their volumes do not exist yet.
             for claim in needs.unbound:
                 self.space.assume_claim(claim, node)
         writes.append(partial(self._binder.prepare, pod, node, needs, preemption))
@@ -368,6 +372,7 @@ class Scheduler:
                 # the pod, which keeps it off nodes that cannot enforce NetworkPolicies.
                 constrained = replace(shape, volume_nodes=tuple(needs.nodes), policy=policy)
             # The node of an earlier attempt is kept if it fits, because volumes may be provisioned there.
+            # `needs.selected_node` is that node according to the selected-node annotation of the claims.
             previous = view.nodes.get(previous_name or needs.selected_node)
             with view.node_index.work_budget.limited(WORK_BUDGET_UNITS):
                 if previous is not None and cycle.rejection_reason(constrained, previous) is None:

@@ -68,8 +68,8 @@ def _flags(shell: RemoteShell) -> dict[str, Mapping[str, object]]:
 
 async def gather_facts(shell: RemoteShell) -> MachineFacts:
     """Runs the fact-collecting script on a host, and returns the host's facts. Raises: OrchestraError."""
-    # This command also opens the connection. Otherwise the time for that would widen the interval in which
-    # the host's clock is read.
+    # This command also opens the SSH connection, so that the script below runs without that delay. The host's
+    # clock is compared with the local times before and after the script, which should be close together.
     echoed = await shell.run('printf "\\n%s" "${SSH_CONNECTION:-}"', root=False)
     ssh_connection = echoed.out.rpartition("\n")[2]
     started_at = time.time()
@@ -139,7 +139,7 @@ class _PortTest:
         self._token = f"orchestra-probe-{secrets.token_hex(8)}"
         # The ports that each host's listener has bound.
         self._listening: dict[int, list[RolePort]] = {}
-        # The sender's result for each path that was dialed: "open", "refused" or "lost".
+        # The sender's result for each path that was dialed: "open", "refused" or "lost" (no answer).
         self._outcomes: dict[ProbePath, str] = {}
         # The hosts whose listener has received no UDP datagram.
         self._without_datagram: set[int] = set()
@@ -179,7 +179,7 @@ class _PortTest:
         return outcome == "lost" or (outcome == "refused" and self._has_listener(path))
 
     async def _listen(self, index: int) -> None:
-        # The ports of an installed role are not bound, because its own process may bind them at any moment.
+        # The ports of an installed role are left out, because that role's daemon may bind them at any moment.
         if ports := self._hosts[index].purpose.ports_to_be_bound:
             # The listener is recorded before it starts, so that an interrupted run stops it too.
             self._listening[index] = []

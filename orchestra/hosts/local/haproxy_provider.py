@@ -45,7 +45,10 @@ class HAProxyProvider:
 
     @property
     def is_busy(self) -> bool:
-        """Whether it is looking for HAProxy or downloading it. `up` does not count as idle meanwhile."""
+        """Whether it is looking for HAProxy or downloading it.
+
+        Once `up` has no work, it replaces itself with a smaller program (`hibernation.py`). This delays that.
+        """
         is_providing = self._providing is not None and not self._providing.done()
         return is_providing or (self._is_running and not self.awaits_route)
 
@@ -110,7 +113,7 @@ class HAProxyProvider:
         return True
 
     async def _install(self) -> None:
-        """Unpacks the newest HAProxy into the cache, points the link there, and removes unused versions."""
+        """Unpacks the newest HAProxy into the cache, points BUNDLE_LINK at it, and removes unused ones."""
         from orchestra.hosts.debian.archive import DebianArchive
         from orchestra.hosts.debian.haproxy import HAPROXY_NAME_PREFIX, newest_haproxy, unpack
 

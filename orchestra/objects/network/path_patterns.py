@@ -8,7 +8,8 @@ therefore *widened*: it returns an error for every path that begins with the pat
 Rules are widened in two places. The control plane does it for patterns that the RE2 library rejects. The
 daemon on each node does it for those that HAProxy, the proxy that serves the rules, rejects.
 
-The diagnosis of why a URL fails (`control.insight.route_checks`) uses the same prefix to find its rules.
+The diagnosis of why a URL fails (`control.insight.route_checks`) assumes that a pattern may match the URL if
+the URL's path begins with the pattern's literal prefix.
 """
 
 import re
@@ -97,8 +98,8 @@ def serving_order(rules: Sequence[RuleOutline]) -> list[int]:
     """
     namespaces = [each.source.partition("/")[2].partition("/")[0] for each in rules]
     starts = [each.start.rstrip("/").lower() for each in rules]
-    # Maps the start of each widened rule to the indexes of the last valid rules that it would hide, highest
-    # first. Two rules of different namespaces suffice: one of them is not in the widened rule's namespace.
+    # Maps the start of each widened rule to the indexes of the last valid rules that it would hide, in
+    # descending order. Two rules of different namespaces suffice: one is not in the widened rule's namespace.
     hidden: dict[str, list[int]] = {starts[index]: [] for index, each in enumerate(rules) if each.is_widened}
     for index in reversed(range(len(rules))):
         if rules[index].is_widened:

@@ -187,7 +187,8 @@ def _generate_labels(job: batch.Job) -> None:
     output of `get -o yaml`.
     """
     labels = job.spec.template.metadata.labels
-    # Nothing is generated from a name that is not a valid label value, so that validation reports it once.
+    # A name that is not a valid label value is not copied into labels, where validation would reject it
+    # again.
     if (
         not job.spec.manualSelector
         and job.spec.HasField("template")

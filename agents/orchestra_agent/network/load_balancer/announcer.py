@@ -177,8 +177,8 @@ class Announcer:
         return set(self._owners) if failed or before != self._interfaces else set()
 
     def _notified(self, message: bytes) -> None:
-        # The masters may share a virtual IP, an address that moves between their machines. A master renews
-        # it twice a second, which changes none of the networks.
+        # The masters may share a virtual IP, an address that moves between their machines. The master that
+        # has it renews its lifetime twice a second. Each renewal causes a notification, but changes nothing.
         if not is_about_virtual_ip(message):
             self._read_later()
 
@@ -262,8 +262,8 @@ class Announcer:
 
     def _report(self, link: Link, status: SpeakerStatus) -> None:
         """Records Events for the changes in the addresses that this node holds, or that no node does."""
-        # `held` has this node's addresses, and `unheld` those without a holder. Both are bitmaps, which
-        # `addresses_in` expands.
+        # `held` has this node's addresses, and `unheld` those without a holder. Each is a set of addresses,
+        # stored as a dict from an address's prefix to a bitmap of last bytes. `addresses_in` lists them.
         before = self._reported.get(link, SpeakerStatus(held={}, unheld={}))
         self._reported[link] = status
         for address in addresses_in(difference(status.held, before.held)):

@@ -90,7 +90,7 @@ def dump_entries(kernel: Netlink, family: int, dump_filter: bytes = b"") -> Iter
 
 
 def dump_dnat_tcp_entries(kernel: Netlink, family: int, ports: Collection[int]) -> Iterator[bytes]:
-    """Yields the encoded entries of the TCP connections with DNAT whose original port is one of `ports`.
+    """Yields the encoded entries of the TCP connections with DNAT whose client connected to one of `ports`.
 
     It may yield other entries too, so the caller has to check each. The kernel can filter by only one port,
     and older kernels ignore filters.
@@ -139,7 +139,7 @@ def delete_stale_flows(endpoints: Mapping[NatFrontend, Collection[Address]]) -> 
     """
     ports = {frontend.port for frontend in endpoints}
     only_udp = _dump_filter(socket.IPPROTO_UDP)
-    # The dump is still being read during the deletions, so each needs its own socket.
+    # The dump is still being read during the deletions, so they use a second socket.
     with Netlink(NETFILTER) as listing, Netlink(NETFILTER) as deleting:
         for family in {family_of(frontend.ip) for frontend in endpoints}:
             for flow in map(decode_entry, dump_entries(listing, family, only_udp)):

@@ -4,8 +4,8 @@ An agent is Orchestra's kubelet. `plans/pod_garbage_collector.py` has the rules.
 
 A *fenced* pod, such as one of a StatefulSet, must never run twice at once, so it stays in the store until it
 has certainly stopped. Most fenced pods are killed by their agent when the node's lease expires, and can be
-removed after that. A *pinned* pod is a fenced pod whose termination only its agent can confirm. This
-controller only marks such a pod as deleted, and leaves it in the store.
+removed after that. A *pinned* pod is a fenced pod whose data is on its node. It runs without a lease, so only
+its agent can confirm that it has stopped. This controller marks it as deleted, and leaves it in the store.
 
 `delete_options` makes a pod's uid the precondition of a delete, and `unless_gone` ignores that a write fails
 because the pod is gone or replaced. `run_in_batches` runs writes concurrently, a limited number at a time.
@@ -48,7 +48,7 @@ log = get_logger("controllers.podgc")
 
 # The special queue key for trimming the surplus of finished pods. All other keys name one pod.
 FINISHED: Key = ("", "")
-# One reconcile removes at most this many surplus pods. Their removal queues the next one.
+# One reconcile removes at most this many surplus pods. If more remain, the removals queue FINISHED again.
 _SURPLUS_PER_RECONCILE_MAX = 256
 
 
@@ -111,7 +111,7 @@ class PodGarbageCollector:
         reason = garbage_reason(pod, await self._node_exists(pod.spec.nodeName))
         if reason is None:
             return DONE
-        # A new pod is kept for a while, because its manifest may name a node that is just joining.
+        # A recently created pod whose manifest sets nodeName is kept, because that node may be just joining.
         if (left_ns := waits_for_node_until_ns(pod) - self._clock.wall_ns()) > 0:
             why = f"The pod is deleted after {UNKNOWN_NODE_SECONDS} s unless its node joins: {reason}"
             self._recorder.record(pod, "Warning", "NodeNotFound", why)

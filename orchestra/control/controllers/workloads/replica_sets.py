@@ -5,9 +5,9 @@ A reconcile reads the pods of the *owner* (the ReplicaSet or ReplicationControll
 Kubernetes, a pod is *active* unless it has finished or is being deleted, and an *orphan* has no controller.
 Long loops over pods yield to the event loop after every `PODS_PER_STEP` pods.
 
-If pods keep ending soon after their creation, `PodBackoff` delays their replacements. Those are called
-*held*. While very many pods change in the cluster (a *burst*), `StatusThrottle` postpones status writes that
-only report progress.
+If pods keep ending soon after their creation, `PodBackoff` delays their replacements. `held` is the number of
+replacements that are being delayed. While very many pods change in the cluster (a *burst*), `StatusThrottle`
+postpones status writes that only report progress.
 """
 
 from collections import Counter
@@ -97,8 +97,8 @@ class ReplicasReconciler:
         now_ns = self._clock.wall_ns()
         # `plan_in_steps` is a generator. `run_time_sliced` runs it, and lets other tasks run between steps.
         plan = await run_time_sliced(replica_sets.plan_in_steps(observed, now_ns))
-        # Planning yields to the event loop. If another pod has ended early meanwhile, keep the newer count
-        # for the next reconcile.
+        # Planning yields to the event loop. If another pod has ended early meanwhile, `held` has changed, and
+        # the plan's outdated value must not overwrite it.
         if self._backoff.state_of(owner).held == state.held:
             self._backoff.set_held(owner, plan.held)
         changes = await self._control.apply(owner, plan.actions)
@@ -107,8 +107,8 @@ class ReplicasReconciler:
             reason = "FailedCreate" if plan.actions.create else "FailedDelete"
             failure = ReplicaFailure(reason, str(changes.error))
         elif state.round and not plan.complete:
-            # The owner has had to wait at least once (`round` counts the waits), and still lacks ready pods.
-            # `state.cause` says why the most recent pod has ended.
+            # Replacements have been delayed at least once (`round` counts the back-off periods), and the
+            # owner still lacks ready pods. `state.cause` says why the most recent pod has ended.
             failure = ReplicaFailure(backoff.REASON, backoff.message_of(state.cause))
         await self._write_status(owner, plan, changes, failure, now_ns)
         if changes.error is not None:
@@ -127,8 +127,9 @@ class ReplicasReconciler:
     async def _observe(self, owner: ReplicaSetLike, held: int) -> ReplicasObserved:
         """Collects the input of the plan. If possible, active pods are only counted and not read."""
         if (counted := self._pod_counter.count(owner.metadata.uid, replica_sets.PODS_PER_STEP)) is not None:
-            # The active pods could be counted because all of them have the same labels. The counts suffice
-            # if no pod has to be deleted, released or adopted, and none has to wait for minReadySeconds.
+            # `count` returns None unless all of the owner's pods have the same labels. Its result has the
+            # counts of the active pods, and a list of the inactive ones. The counts suffice if no pod has to
+            # be deleted, released or adopted, and none has to wait for minReadySeconds.
             uniform_counts, inactive = counted
             if replica_sets.needs_only_counts(owner, uniform_counts) and not self._dependents.orphans_for(
                 owner

@@ -86,8 +86,8 @@ class RoutingReconciler:
         self._dependents: dict[_Dependency, dict[Key, None]] = {}
         # (namespace, host) -> how many Ingresses of the namespace secure the host.
         self._securing_counts: Counter[Key] = Counter()
-        # The Ingresses to reconcile before the table is complete. After a crash of this controller, the table
-        # may still have the routes of Ingresses that were deleted meanwhile.
+        # The Ingresses that exist at the start and have not been reconciled yet. Those that are only in the
+        # table count too: after a crash of this controller, it may have the routes of deleted Ingresses.
         in_table = (source.split("/") for source in edge.table.sources("Ingress"))
         self._initial_keys = dict.fromkeys(
             [*map(key_of, self._ingresses.list()), *((ns, name) for _, ns, name in in_table)]
@@ -109,7 +109,7 @@ class RoutingReconciler:
         ]
 
     def all_keys(self) -> list[Key]:
-        """Returns the Ingresses that have to be reconciled before the table is complete."""
+        """Returns the Ingresses that have to be reconciled before `caught_up` is set."""
         return list(self._initial_keys)
 
     def _ingress_changed(self, old: networking.Ingress | None, new: networking.Ingress | None) -> None:
@@ -253,6 +253,8 @@ class RoutingReconciler:
             self._securing_counts[host_key] += 1 if is_added else -1
             # The host has got its first securing Ingress, or has lost its last one.
             if self._securing_counts[host_key] == (1 if is_added else 0):
+                # This Ingress is requeued only if it has stopped securing the host: it may have been
+                # translated while another Ingress still secured it.
                 affected = [
                     each
                     for each in self._dependents.get(("host", *host_key), ())

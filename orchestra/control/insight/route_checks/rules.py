@@ -1,9 +1,9 @@
 """Converts the rules of Ingresses, HTTPRoutes and GRPCRoutes into one form, and matches them against a URL.
 
-This is part of the diagnosis of why a site is down: `entry_points.py` lists the rules, and `insight/why`
-finds those for the URL in the command `orchestra why URL`. The rules are read from the objects, and not from
-the table of routes that the ingress proxies serve, because the diagnosis also has to find the rules that are
-not served.
+This is part of the diagnosis of why a site is down: `entry_points.py` lists the rules, and
+`why/route_chain.py` finds those for the URL in the command `orchestra why URL`. The rules are read from the
+objects, and not from the table of routes that the ingress proxies serve, because the diagnosis also has to
+find the rules that are not served.
 """
 
 from collections.abc import Iterator
@@ -88,6 +88,8 @@ def rules_of_ingress(ingress: networking.Ingress) -> list[RouteRule]:
                     # `prefix_of` drops a final "/*" from a path of the type ImplementationSpecific.
                     yield RouteRule((rule.host,), prefix_of(path), PathType.PREFIX, backends(path.backend))
         if ingress.spec.HasField("defaultBackend"):
+            # It applies to all hosts (""). The Ingress's own hosts are listed too, so that it gets a higher
+            # `host_rank` for them.
             hosts = ("", *dict.fromkeys(rule.host for rule in ingress.spec.rules[:PATHS_MAX]))
             yield RouteRule(
                 hosts, "", PathType.PREFIX, backends(ingress.spec.defaultBackend), is_default=True
@@ -164,8 +166,8 @@ class RuleMatch(NamedTuple):
 
     # The rule with the highest rank gets the request.
     rank: tuple[int, ...]
-    # False if the match also depends on something that is not evaluated: a regular expression, or a
-    # condition.
+    # False if the match also depends on something that is not evaluated: a regular expression, or the
+    # request's method, headers or query parameters.
     is_certain: bool
 
 

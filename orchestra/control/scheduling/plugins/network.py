@@ -12,7 +12,8 @@ from orchestra.control.scheduling.model.pod_shape import PodShape
 class NodePodNetwork:
     """Keeps a pod off nodes without a pod network, if it must not fall back to the host's network.
 
-    That applies to a pod with net.* sysctls, and to one whose namespace enforces a Pod Security level.
+    That applies to a pod with net.* sysctls, and to one whose namespace enforces the Pod Security level
+    baseline or restricted.
     """
 
     def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:

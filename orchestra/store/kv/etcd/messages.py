@@ -127,7 +127,11 @@ def range_result(message: rpc.RangeResponse) -> RangeResult:
 
 
 def txn_result(message: rpc.TxnResponse) -> TxnResult:
-    """A TxnResult from etcd's response. etcd omits the revision of nested results; they get the outer one."""
+    """A TxnResult from etcd's response.
+
+    An operation of a transaction can be a transaction itself. etcd sets no revision in the response to that
+    inner transaction, so its TxnResult gets the revision of the outermost one.
+    """
     return _txn_result(message, message.header.revision)
 
 

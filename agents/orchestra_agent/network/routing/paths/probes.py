@@ -1,9 +1,9 @@
 """The format of the probes with which nodes test the network paths between them.
 
 A probe is an ICMP echo request, so the other node's kernel replies even while its agent is busy, down or too
-old to know about probes. Most kinds of probes are also delivered to that agent, which sends a second reply
-even if its machine's firewall drops pings. `sockets.py` sends and receives the packets that this module
-encodes.
+old to know about probes. Most kinds of probes are also delivered to that agent, which sends a reply of its
+own. It receives them before its machine's firewall does, and so replies even if that drops pings.
+`sockets.py` sends and receives the packets that this module encodes.
 
 A node's gateway is its own address in its pod CIDR. The tunnel is the VXLAN overlay between nodes.
 
@@ -111,7 +111,7 @@ def encode_in_vxlan(source: Ip, destination: Ip, peer_primary_cidr: IpNetwork, p
         pseudo_header = addresses + struct.pack("!II", len(message), ICMP[6])
         packet = header + addresses + _with_checksum(message, _ICMP_CHECKSUM_OFFSET, pseudo_header)
     vxlan = struct.pack("!B3xI", _VXLAN_HAS_VNI, vni_of(peer_primary_cidr) << 8)
-    # A device's MAC address is computed from its address in the pod network, so no ARP is needed.
+    # The MAC address of each end is computed from its gateway address, so no ARP is needed.
     ethernet = mac_of(gateway_of(peer_primary_cidr)) + mac_of(source) + ETHER_TYPES[version].to_bytes(2)
     return vxlan + ethernet + packet
 
