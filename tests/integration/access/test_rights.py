@@ -183,7 +183,7 @@ async def test_etcds_port_is_no_way_around_admission(master):
         await kv.Txn(etcd.TxnRequest(failure=[{"request_txn": {"success": [{"request_put": put}]}}]))
     with pytest.raises(CallError, match="another namespace or name"):
         await kv.Put(etcd.PutRequest(key=key, value=samples.pod("p", "kube-system").SerializeToString()))
-    with pytest.raises(CallError, match="no Pod in protobuf"):
+    with pytest.raises(CallError, match="not a Pod in protobuf"):
         await kv.Put(etcd.PutRequest(key=key, value=b"\xff"))
 
 
