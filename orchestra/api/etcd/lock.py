@@ -44,7 +44,8 @@ class LockService:
         prefix = request.name + b"/"
         key = prefix + format(lease, "x").encode()
         read_owner = oldest_key_range(prefix)
-        # As in etcd, the store's refusals reach the client with the gRPC code UNKNOWN.
+        # As in etcd, if the store refuses the transaction, for example because the lease does not exist, the
+        # client gets that error with the gRPC code UNKNOWN.
         with as_unknown_errors():
             # Create the caller's key if it does not exist (its create revision is 0), or else read it. Both
             # branches also read the owner. `range_result_at` below picks the result of one of these two

@@ -67,7 +67,7 @@ class Applier:
         options = session.options
         self._session = session
         self.loaded = loaded
-        # In a dry run, the objects that earlier steps would have created.
+        # In a dry run, the objects that earlier calls of `apply` would have stored.
         self._planned = PlannedObjects()
         self.objects = namespaces_first(self.loaded.objects)
         # Objects without a namespace get this one. If it was given with -n, no object may name another.

@@ -6,8 +6,9 @@ question (`source`) with its pods, sorted into `placed` (on a node), `waiting` (
 are built here as *drafts*, and count as waiting.
 
 A subject also describes its rollout. `rolls` is whether a new template starts a rolling update, and
-`unavailable` is its maxUnavailable. With the `order` BY_NAME a new pod replaces the old pod of the same name,
-and with BY_NODE the one on the same node.
+`unavailable` is a Deployment's maxUnavailable. With the `order` BY_NAME a new pod replaces the old pod of the
+same name, and with BY_NODE the one on the same node. For these two orders, `unavailable` is 1 if the old pod
+leaves before the new one is placed, and 0 if it leaves afterwards.
 
 A pod is `is_active` if it has neither finished nor been deleted. `target_of` returns a name such as
 `deployment/web`, and `spec_of` the spec of a pod or of a workload's pod template. `ClusterReader.note` adds a
@@ -74,15 +75,16 @@ class SubjectBuilder:
         if kind_of(obj) is not kinds.POD:
             subject = await self._of_workload(obj)
         elif obj.metadata.resourceVersion:
+            # The pod is stored in the cluster. With a `file`, applying that manifest would not change it.
             subject = await self._of_pod(obj, alone=bool(file))
         else:
-            # The pod comes from a manifest, and would replace an existing pod of the same name.
+            # The pod of a manifest is new, or differs from the stored pod of its name and would replace it.
             pods = await self._reader.pods(obj.metadata.namespace)
             old = [pod for pod in pods if pod.metadata.name == obj.metadata.name and is_active(pod)]
             subject = await self._add_drafts(
                 SchedulingSubject(obj, outdated=old, order=ReplacementOrder.BY_NAME, unavailable=1), [obj]
             )
-        # All pods of a subject have the same volumes, so it is enough to check the first.
+        # Either all pods of a subject use claims or none does, so it is enough to check the first.
         if any(map(claim_names, (*subject.waiting[:1], *subject.placed[:1]))):
             # The reader keeps these claims, volumes and storage classes for the simulation.
             storage = await self._reader.read_storage(obj.metadata.namespace)

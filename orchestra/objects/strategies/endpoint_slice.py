@@ -71,7 +71,7 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
                 port.name = ""
 
     def is_new_generation(self, new: discovery.EndpointSlice, old: discovery.EndpointSlice) -> bool:
-        """Whether the labels have changed, which also counts as a new generation."""
+        """Whether the labels have changed. That increments the generation, as new endpoints or ports do."""
         return new.metadata.labels != old.metadata.labels
 
     def validate_before_defaults(

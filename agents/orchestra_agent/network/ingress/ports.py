@@ -44,7 +44,10 @@ _OTHER_CLUSTER: Final = "another cluster on this machine has it"
 
 @dataclass(frozen=True)
 class PortAssignment:
-    """Where the fronts are served. The fields are keyed by Front.name, and stored on disk by their names."""
+    """Where the fronts are served. Each dictionary is keyed by Front.name.
+
+    `listening.py` stores it on disk as JSON, with the names of these three fields as keys.
+    """
 
     # The addresses of each served front. The node reports the port of the first one to the control plane.
     listening: dict[str, tuple[Address, ...]] = field(default_factory=dict)

@@ -79,7 +79,8 @@ class KernelServices:
         self.error = ""
         # Called whenever a sync changes `error`.
         self.on_error: Callable[[], None] = lambda: None
-        # Called when another program has changed any nftables rules, which may affect the firewall.
+        # Called when another program may have changed any nftables rules. `routing/firewall.py` then checks
+        # again whether the machine's firewall lets the pods' packets pass.
         self.on_foreign_change: Callable[[], None] = lambda: None
         # None until the first Service that scales to zero appears.
         self.holder: ScaleToZeroHooks | None = None
@@ -198,8 +199,8 @@ class KernelServices:
             if not (error := await self._commit(self._rules)):
                 return ""
             log.warning("cannot change the node's nftables rules: writing all of them again", why=error)
-        # The second attempt leaves out the connection tracking timeout policy, for kernels without
-        # CONFIG_NF_CONNTRACK_TIMEOUT.
+        # The second attempt is for kernels without CONFIG_NF_CONNTRACK_TIMEOUT. It leaves out the timeout
+        # policy that makes a flow expire quickly if the endpoint does not answer its TCP SYN.
         for with_timeouts in (True, False):
             # Each rewrite creates a chain with a new random name, the "epoch", to detect a later flush.
             self._rules = Ruleset(layout, f"epoch_{os.urandom(6).hex()}", with_timeouts=with_timeouts)
@@ -302,9 +303,10 @@ class KernelServices:
             # A transaction takes effect some milliseconds before nft exits, so held packets need not wait.
             if self._is_committing and self.holder is not None:
                 self.holder.release()
-        # A datagram about this node's table may be about other tables too, so an external change always
-        # counts. `is_foreign_change` detects changes to the rules of programs other than agents. A loss
-        # counts unless this agent is committing, because its own large transactions cause losses.
+        # `is_foreign_change` is True if the datagram's first message is about a table that no agent owns, and
+        # also for b"". Lost notifications are ignored while this agent commits, because its own large
+        # transactions cause losses. `is_external` is enough by itself, because a datagram about this node's
+        # table may be about other tables too.
         is_own_loss = not notification and self._is_committing
         if is_external or (nftables.is_foreign_change(notification) and not is_own_loss):
             self.on_foreign_change()

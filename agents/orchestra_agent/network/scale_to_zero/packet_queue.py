@@ -148,7 +148,11 @@ class PacketQueue(Netlink):
 
 
 def _decode(number: int, data: bytes, size: int, *, is_forwarded: bool) -> Packet:
-    """Reads the addresses and ports from the start of an IPv4 or IPv6 packet."""
+    """Reads the addresses and ports from the start of an IPv4 or IPv6 packet.
+
+    number: the packet's id in the queue.
+    is_forwarded: whether the packet came in on a network device, and not from a program on the node.
+    """
     ip_version = data[0] >> 4
     if ip_version == 4:
         protocol = data[9]

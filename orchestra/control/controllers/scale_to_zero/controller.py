@@ -95,6 +95,8 @@ class ScaleToZeroReconciler:
     def __init__(
         self, context: ControllerContext, scale_to_zero_index: ScaleToZeroIndex, service_use: ServiceUse
     ) -> None:
+        # The index adds a workload's uid to this queue when the workload or the set of its Services changes,
+        # and when a use of it is reported.
         self.queue = scale_to_zero_index.queue
         # The index has an entry for each workload that has opted in, with the Services that select its pod
         # template. Its `selected_by` returns the entries of one such Service.
@@ -107,7 +109,7 @@ class ScaleToZeroReconciler:
         # Remembers this controller's writes, so that a reconcile can wait until the informers show them.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._tracked: dict[str, _TrackedWorkload] = {}
-        # The nodes that can carry connections, all of which must answer a survey.
+        # The nodes that are ready or whose agent is restarting. All of them must answer a survey.
         self._serving_nodes: set[str] = set()
         # The serving nodes whose agents are from a release that cannot make connections wait. While there is
         # one, no workload sleeps.
@@ -185,7 +187,8 @@ class ScaleToZeroReconciler:
                 if entry.are_endpoints_withdrawn:
                     self.queue.add(entry.workload.metadata.uid)
         # A Service that selects some of a workload's pods, but not its template, keeps the workload awake.
-        # The index does not link the two, so such a Service is noticed when its slice is created or deleted.
+        # `_scale_to_zero_index` does not list such a Service for the workload, so the Service is noticed
+        # here, when one of its slices is created or deleted.
         if old is None or new is None:
             for endpoint in changed.endpoints:
                 pod = self._pods.get(changed.metadata.namespace, endpoint.targetRef.name)
@@ -214,8 +217,8 @@ class ScaleToZeroReconciler:
         plan = plans.plan(observed, tracked.state, now_ns)
         tracked.state = plan.state
         if not observed.is_asleep:
-            # The flag marks a reported connection or request that has not been handled yet. For a sleeping
-            # workload it stays set, so that a delayed or failed wake is retried.
+            # `has_pending_use` marks a reported connection or request that has not been handled yet. For a
+            # sleeping workload it stays set, so that a delayed or failed wake is retried.
             entry.has_pending_use = False
         # `idle_surveys` counts the consecutive surveys that have found the workload idle.
         self._scale_to_zero_index.set_endpoints_withdrawn(entry, plan.state.idle_surveys > 0)

@@ -142,9 +142,9 @@ class DaemonSetReconciler:
         now_ns = self._clock.monotonic_ns()
         is_early = backoff.has_ended_early(pod, node, wall_ns)
         if pod.status.phase == "Failed":
-            # The time that the pod has run is subtracted from the delay of its replacement. A young pod
-            # counts as age 0, because its creation time has only whole seconds, which is too coarse for the
-            # first short delays.
+            # The time that the pod has run is subtracted from the delay of its replacement. A pod that ended
+            # early counts as age 0, because its creation time has only whole seconds, which is too coarse for
+            # the first short delays.
             age_ns = 0 if is_early else wall_ns - ns_of(pod.metadata.creationTimestamp)
             must_wait = rollout.count_failure(name, age_ns, cause, now_ns)
         else:

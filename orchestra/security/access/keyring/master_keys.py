@@ -83,8 +83,8 @@ class MasterKeys:
         if any(held.values()) and held != self._issued_for:
             self._issued_for = held
             self.server_tls = Tls(
-                # This includes retired authorities. A node that was switched off during a rotation still has
-                # an old certificate, and is recognized by its public key.
+                # The CA certificates with which peers are verified, including retired ones. A node that was
+                # switched off during a rotation has an old certificate, and is recognized by its public key.
                 b"".join(each.certificate for each in trust.authorities),
                 # This master's certificate has the common name `system:master:NAME`.
                 self._chain(MASTER_PREFIX + self.name, self.public_key, (*self._hosts, *self._service_hosts)),
@@ -137,7 +137,7 @@ class MasterKeys:
                 listener()
 
     def reset_to_open(self) -> None:
-        """Discards the initial keys of a new master that has joined an open cluster."""
+        """Empties the Trust record and the keyring, for a new master that joins an open cluster."""
         self._set_current(pb.Trust(), pb.Keyring())
 
     def to_message(self) -> pb.MasterKeys:
