@@ -49,8 +49,8 @@ BACKOFF_MS_MAX = 400
 CLOSE_SECONDS = 2.0
 # With several masters, a call that takes this long triggers a liveness probe of its master.
 PROBE_AFTER_SECONDS = 0.4
-# If the probe gets no answer in this time, new calls go to another master. That is long before the keepalive
-# fails the calls in flight.
+# If the probe gets no answer in this time, new calls go to another master. That is long before an unanswered
+# gRPC keepalive ping closes the connection and fails the calls in flight.
 PROBE_TIMEOUT_SECONDS = 0.8
 
 
@@ -65,7 +65,7 @@ class Endpoint:
         self.channel = open_channel(
             address, keepalive=FAILOVER_KEEPALIVE if several else None, tls=credentials.tls(address)
         )
-        # Returns the gRPC metadata for each call. None if there is nothing to send.
+        # Returns the gRPC metadata for each call. None if all fields of the tuple `credentials` are empty.
         self.metadata: Callable[[], Metadata] | None = credentials.metadata if any(credentials) else None
         if several:
             # With this entry, a master that cannot serve a call now fails it at once, instead of waiting.

@@ -8,8 +8,9 @@ import time
 from collections.abc import Iterable
 from typing import Final
 
-# In a `Session` call: the address of the master to which the agent has just lost its connection. The called
-# master then waits a while for another leader to be elected, before it sends the agent back to that address.
+# In a `Session` call: the address of the master to which the agent has just lost its connection. If that
+# master still counts as the leader, the called master waits a while for another leader to be elected, before
+# it sends the agent back to that address.
 LOST_MASTER: Final = "orchestra-lost"
 # In a `Session` call: if the lost master is still the leader, the agent wants the call to be relayed to it.
 WANTS_RELAY: Final = "orchestra-wants-relay"
@@ -19,7 +20,7 @@ RELAY_VIA_FOLLOWER: Final = "orchestra-held"
 # A key with its value, sent by a client that knows other masters. A master that cannot serve the call now
 # then fails it at once, instead of waiting.
 HAS_OTHER_MASTERS: Final = ("orchestra-has-others", "true")
-# In a call that a master forwards to the leader: the forwarding master. Such a call is not forwarded again.
+# In a call that a master forwards to the leader: that master's name. Such a call is not forwarded again.
 FORWARDED_BY: Final = "orchestra-forwarded-by"
 # In a response: the master's time, in nanoseconds since the Unix epoch.
 MASTER_TIME: Final = "orchestra-time"

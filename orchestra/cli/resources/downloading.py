@@ -13,7 +13,7 @@ _TOTAL_TIMEOUT_SECONDS = 300
 
 
 class _Redirects(urllib.request.HTTPRedirectHandler):
-    """Follows redirects, except from HTTPS to HTTP, and to any other scheme."""
+    """Follows redirects to HTTPS, and from HTTP to HTTP. It refuses all others."""
 
     max_redirections = 10
 

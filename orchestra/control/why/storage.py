@@ -4,8 +4,8 @@ That command explains why a pod gets no node. The real scheduler reads claims, v
 from informers, through the lookups of `VolumeCaches`. `ListedStorage` offers the same lookups for objects
 that were listed once, so the scheduler's own volume checks (`PodClaims`) can run on them.
 
-A *draft* is a pod or a claim that exists only in the simulation, such as a claim that would be created for
-the pods in question. A `ClusterView` is the scheduler's record of all nodes and of the pods on each.
+A *draft* is a pod or a claim that exists only in the simulation, such as a claim that does not exist yet but
+would be created for a pod. A `ClusterView` is the scheduler's record of all nodes and of the pods on each.
 """
 
 from collections import defaultdict
@@ -86,8 +86,8 @@ class ListedStorage(VolumeCaches):
         """
         with self._ephemeral_claims(pod):
             needs = PodClaims(self, view, self.space).needs(pod)
-        # `needs.refused` has the claims' demands on the disks that have too little free space. NO_SPACE is
-        # the text for that problem in the message of the pod's condition PodScheduled.
+        # `needs.refused` has an entry for each disk that has too little free space for the claims. NO_SPACE
+        # is the text for that problem in the message of the pod's condition PodScheduled.
         if NO_SPACE in unscheduled_message(pod) and not needs.refused:
             # The real scheduler has found too little space, and this simulation has not. The scheduler is
             # believed. A StorageClass can name a directory on the nodes for its volumes, and only the
@@ -120,7 +120,7 @@ class ListedStorage(VolumeCaches):
     def claim_nodes(self, pod: core.Pod) -> Mapping[str, str]:
         """Returns the node that has the data of each of a pod's claims, by the claim's name.
 
-        It covers only the volumes that Orchestra has provisioned, since only these can be moved.
+        It covers only the volumes that Orchestra has provisioned, since only these can move to another node.
         """
         claims = (self.claims.get(pod.metadata.namespace, name) for name in volumes.claim_names(pod))
         bound = {claim.metadata.name: self.volume_of(claim) for claim in claims if claim is not None}

@@ -32,6 +32,7 @@ class Defaulter:
     def fill(self, node: SchemaNode, value: Any) -> None:
         """Adds the defaults of the node's descendants to `value`. Raises: TooManyDefaults."""
         if type(value) is dict:
+            # The name and schema of each property that has a default, or has a descendant with one.
             defaulted = node.properties_with_defaults
             # Scanning many properties takes time even if it adds nothing.
             if len(defaulted) > 64:

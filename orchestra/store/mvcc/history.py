@@ -98,7 +98,8 @@ class EventHistory:
     def revision_within(self, value_bytes: int, dropped_max: int | None = None) -> int:
         """Returns the oldest revision to compact to so that the remaining values fit into `value_bytes`.
 
-        If that would drop more than `dropped_max` events, it returns the revision after that many.
+        Only the oldest `dropped_max` events are considered. If dropping them is not enough, it returns the
+        revision that follows the last of them.
         """
         revision = self.revision_of(0)
         remaining_bytes = self.value_bytes

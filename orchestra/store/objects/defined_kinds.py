@@ -73,9 +73,9 @@ class DefinedKinds:
         self._rng = rng
         # By the store key of the CRD.
         self._states: dict[bytes, DefinitionState] = {}
-        # Established definitions that the registry refused, because another kind already has their names.
-        # This only happens if a user has forged a CRD's status. They are retried whenever a definition is
-        # removed.
+        # Established definitions that the registry refused, because another kind in their API group has the
+        # same kind name or plural. This only happens if a user has forged a CRD's status. They are retried
+        # whenever a definition is removed.
         self._refused: dict[bytes, CustomDefinition] = {}
         # All changes up to this revision have been applied.
         self._revision = 0
@@ -100,7 +100,8 @@ class DefinedKinds:
             await self.catch_up()
         if request.kind not in self._kinds:
             raise NotFound("the server could not find the requested resource", kind=request.kind.resource)
-        # The version of the definition with which the request was built.
+        # The object for the request's API version, taken from the definition when the request was built. A
+        # changed definition has new objects for its versions.
         view = request.write_options.view
         definition = self._kinds.definition(request.kind)
         if (

@@ -3,7 +3,8 @@
 The APIs, controllers and scheduler of a master (a control plane server) all use it. This module has the
 reads, and assembles the parts. The methods that write are inherited from a chain of base classes in `verbs/`,
 which ends with `PodWriter`. These also provide `_retrier`, whose `read` fetches one object's stored entry,
-`_lister`, which reads pages of entries, and `_custom`, which has the converter and reader of custom objects.
+`_lister`, which reads pages of entries, `_filter`, which builds the `Filter` that selects a list's objects,
+and `_custom`, which converts custom objects (those of CustomResourceDefinitions) and encodes them.
 
 A "form" (a `Resource`) is one API group and version in which a kind is served, and its `stored` is that kind.
 It matters here for custom objects, which are converted when they are read in another version than the stored
@@ -151,7 +152,7 @@ class ObjectStore(PodWriter):
 
     @property
     def guarded_store(self) -> GuardedStore:
-        """The key-value store with the same guards, for keys that do not hold objects."""
+        """The key-value store with the same guards, for raw entries and for keys that do not hold objects."""
         return self._guarded_store
 
     async def check_guards(self) -> None:
@@ -174,7 +175,7 @@ class ObjectStore(PodWriter):
     async def converted(self, objects: Sequence[ObjectT], form: Resource) -> Sequence[ObjectT]:
         """Converts custom objects to the version `form`. Objects of built-in kinds are returned unchanged.
 
-        It may call the definition's conversion webhook. An object that needs no change is not copied.
+        It may call the CRD's conversion webhook. An object that needs no change is not copied.
         Raises: InternalError if a conversion fails.
         """
         if form.stored.is_built_in:
@@ -309,7 +310,7 @@ class ObjectStore(PodWriter):
         self, kind: Kind, namespace: str, name: str, form: Resource | None = None
     ) -> autoscaling.Scale:
         """Reads an object's Scale. `form` is the version of a custom object. Raises: NotFound."""
-        # For a custom kind, this fills in a missing version as a write would. `view` is the name that
+        # For a custom kind, a missing `form` becomes the CRD's storage version. `view` is the name that
         # `WriteOptions` has for the form.
         form = self._with_custom_version(kind, WriteOptions(view=form)).view
         scaling.check_scalable(form or kind, name)

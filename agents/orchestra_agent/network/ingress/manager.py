@@ -47,7 +47,7 @@ log = get_logger("agent.proxy")
 
 # The longest pause between two reconciliations.
 _TICK_S = 1.0
-# The shortest pause, which applies while a pod starts.
+# The shortest pause, which applies while the proxy's or the relay's pod starts.
 _FAST_TICK_S = 0.004
 # A failure is reported only when it has lasted this long. A proxy that has crashed is back much sooner.
 _REPORT_FAILURE_AFTER_S: Final = 5.0
@@ -56,8 +56,9 @@ _REPORT_FAILURE_AFTER_S: Final = 5.0
 class IngressManager:
     """Manages the ingress proxy of one node. The caller runs `run` as a task.
 
-    `registry` has the pods on this node, and `network.catalog` has the cluster's Services and their
-    endpoints. `save_routes` stores the routes on disk, and `outbox` queues messages to the master.
+    `context` has the agent's settings, the node's address and the container runtime. `registry` has the pods
+    on this node, and `network.catalog` has the cluster's Services and their endpoints. `save_routes` stores
+    the routes on disk, `outbox` queues messages to the master, and `start_pod` starts a static pod.
     """
 
     def __init__(
@@ -101,9 +102,10 @@ class IngressManager:
         self._endpoints = EndpointCache(network.catalog)
         # Counts the changes that were requested, and those that the proxy has applied.
         self._progress = ProxyProgress()
+        # The node's properties that decide which endpoints the proxy uses, such as its address.
         self._node_facts = NodeRoutingFacts("", "")
         # The desired configuration is cached with its inputs: the number of changes so far, the ports, and
-        # the node's facts. -1 invalidates it.
+        # `_node_facts`. -1 as the number invalidates it.
         self._desired = DesiredConfig()
         self._desired_inputs = (-1, PortAssignment(), self._node_facts)
         # The last report to the master.
@@ -134,8 +136,9 @@ class IngressManager:
             self._save_routes(self.pieces.dump if self.pieces else None)
             self._changed()
         if self.pieces.is_listing:
-            # The full list of routes is still incomplete. A new leader may send it long after its snapshot of
-            # all other objects (`is_synced`). Meanwhile, changes of endpoints still wait for the proxy.
+            # The full list of routes is still incomplete. A new leader may complete it long after it has sent
+            # all other objects, such as the Services, which sets `is_synced`. In between, a batch that
+            # changes endpoints is acknowledged as usual: only after the proxy has applied the change.
             return (
                 self._progress.task_until_applied(pending)
                 if self.pieces.is_synced and self._is_current
@@ -327,6 +330,7 @@ class IngressManager:
         network = self._network
         pieces = self.pieces
         layout = self._network.pods.layout
+        # Without a pod network, pods on other nodes are reached through node ports on those nodes.
         nodes = () if layout else tuple(network.topology.nodes.values())
         # These nodes do not answer this agent's network checks.
         unreachable_nodes = frozenset(network.pods.rules.unreachable_nodes)
@@ -379,8 +383,9 @@ class IngressManager:
             self._desired = self._sleeping.extend_config(self._desired, ports)
 
     async def _counters(self) -> RequestCounters | None:
-        # Before the leader scales a workload to zero, it removes its endpoints and asks whether a request has
-        # still arrived. So apply pending changes first.
+        """Returns HAProxy's request counters, which show how long a Service has been idle."""
+        # Before the leader scales a workload to zero, it removes the workload's endpoints, and then asks the
+        # nodes whether a request has arrived in the meantime. So apply pending changes first.
         if (applying := self._progress.task_until_applied(None)) is not None:
             await asyncio.wait([applying])
         return await self._proxy.counters()

@@ -68,10 +68,11 @@ class StartContext:
 
 
 def _with_base_variables(pod: core.Pod, context: StartContext, security: Security) -> NodeFacts:
-    """Returns the node's facts with this container's base variables, which are the node's or its image's.
+    """Returns `context.node` with `base` set to the environment variables that this container starts from.
 
-    All other sources of environment variables override `base`. `kept_image_variables` are the image's
-    variables that the node must not override, such as HOSTNAME=0.0.0.0.
+    These are the node's or the image's, and all other sources override them. The exception is
+    `kept_image_variables`: the image's variables that Orchestra's generated ones must not override, such as
+    HOSTNAME=0.0.0.0. It is empty without an image, and for an image that `orchestra push` has built.
     """
     base = dict(context.node.base)
     image = context.images.image
@@ -175,6 +176,7 @@ def container_spec(
     # The variable tells the program where to write its termination message.
     environment.setdefault(TERMINATION_LOG_VARIABLE, message_path)
     # Kubernetes adds the token's mount when a pod is created, so an ephemeral container does not get it.
+    # Orchestra does the same for an ephemeral container whose root file system is an image.
     ephemeral_names = (each.ephemeralContainerCommon.name for each in pod.spec.ephemeralContainers)
     is_ephemeral_image = in_image and container.name in ephemeral_names
     if (

@@ -84,7 +84,8 @@ class PodImages:
         self._pulls: dict[str, tuple[str, asyncio.Task[ContainerImages]]] = {}
         # After a restart of the agent, hold the images of the containers that are still running.
         for container in state.containers:
-            # An active container is starting, running or stopping.
+            # An active container is starting, running or stopping. `context.images` is the node's image
+            # store, or None if the agent has none. The volume name "" stands for the container's own image.
             if container.is_active and context.images is not None:
                 for volume, image_id in container.image_ids:
                     context.images.hold(image_id, self._holder(container.plan.name, volume))
@@ -238,9 +239,9 @@ class PodImages:
 def _may_run_without_image(container: core.Container, error: ImageFailure) -> bool:
     """Whether a node without namespaces runs a container on its own files after failing to get the image.
 
-    If no master has answered, the image might be a pushed folder. A container without a command or args then
-    waits for the masters, and any other container starts without the image. So does a container whose error
-    is not a failed pull (PULL_ERROR), but ErrImageNeverPull or InvalidImageName.
+    If no master has answered (`masters_error` is set), the image might be a pushed folder. A container with
+    neither a command nor args then waits for the masters, and any other starts without the image. A container
+    also starts without it after ErrImageNeverPull or InvalidImageName, but not after a failed pull.
     """
     if isinstance(error, NotAPushedFolder):
         return not error.masters_error or bool(container.command or container.args)
@@ -267,7 +268,7 @@ class _PullReport:
     def progress(self, arrived_bytes: int, total_bytes: int) -> None:
         self.amount = f": {arrived_bytes / 1e6:.1f} of {total_bytes / 1e6:.1f} MB" if total_bytes else ""
         if self.context.why_no_images and not total_bytes:
-            # It is not known yet whether this node can use the image.
+            # The store reports a total of 0 when a pull begins, before it knows if this is a pushed folder.
             return
         if not self.began:
             self.began = time.monotonic()

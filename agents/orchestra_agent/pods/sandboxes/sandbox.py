@@ -104,7 +104,7 @@ class PodSandbox:
         return f"{self.pod.metadata.namespace}/{self.pod.metadata.name}"
 
     async def _open(self, network: NetworkAttachment) -> bool:
-        """Opens the sandbox. Returns False if the pod's volumes are released while it waits for them."""
+        """Opens the sandbox. Returns False if the worker tears the pod down during a wait for its volumes."""
         settings = self._context.settings
         runtime = self._context.runtime
         # This is not done in the constructor, because it fails on a full disk and then has to be retried.

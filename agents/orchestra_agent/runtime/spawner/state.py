@@ -14,7 +14,7 @@ an entry in STATE_FIELDS, and a renamed class needs STATE_NAME.
 #     {"tuple": [...]}, {"set": [...]}, {"dict": [[key, value], ...]}
 #     {"bytes": text}, {"bytearray": text}             decoded as Latin-1
 #     {"kept": class name, "state": {field: value}}    a Serializable
-#     {"same": n}                                      the Serializable that came nth, counting from 0
+#     {"same": n}                                      a reference to the nth "kept" object, counting from 0
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class StatePart:
 
     # Attributes that are not stored, because each version creates them itself.
     TRANSIENT: ClassVar[tuple[str, ...]] = ()
-    # For each attribute that a released version named differently, its name in the stored state.
+    # For each renamed attribute, the name that released versions use for it. It is stored under that name.
     STATE_FIELDS: ClassVar[dict[str, str]] = {}
     # Attributes that are StateParts themselves. Their fields are stored among this object's own.
     PARTS: ClassVar[tuple[str, ...]] = ()

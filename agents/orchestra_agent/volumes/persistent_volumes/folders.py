@@ -1,9 +1,12 @@
 """Creates and erases the directories of provisioned local PersistentVolumes, for `provisioner.py`.
 
 Each volume has a directory on the node, its *home*. Pods mount the subfolder `data`; the other subfolders
-hold snapshots, and copies of the volume from other nodes. The annotation `volumes.PROVIDED` is set once the
-node has reported the home's creation. `data_dir` is the agent's data directory. A home is in its subfolder
-`volumes.VOLUMES_FOLDER`, unless the volume's StorageClass names another folder.
+hold snapshots, and copies of the volume from other nodes. A PersistentVolume gets the annotation
+`volumes.PROVIDED` once the node has reported the home's creation.
+
+`data_dir` is the agent's data directory. A home is in its subfolder `volumes.VOLUMES_FOLDER`, unless the
+volume's StorageClass names another folder. If `volumes.home_of` returns an absolute path, joining it to
+`data_dir` gives that path unchanged.
 """
 
 import asyncio

@@ -80,7 +80,7 @@ class PodBackoff:
         return state
 
     def set_held(self, owner: WorkloadObject, count: int) -> None:
-        """Sets how many replacements are held. The count shrinks if the owner was scaled down meanwhile."""
+        """Sets how many replacements are held. The controller passes a lower count after a scale-down."""
         state = self._states.get(owner.metadata.uid)
         if state is not None and state.held != count:
             self._states[owner.metadata.uid] = replace(state, held=count)
@@ -120,6 +120,7 @@ class PodBackoff:
             self._states[new.metadata.uid] = NO_BACKOFF
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        # An informer is falsy while it has no objects.
         if not (self._dependents.owners or self._deleting):
             return
         if old is None or not is_active(old) or (new is not None and is_active(new)):

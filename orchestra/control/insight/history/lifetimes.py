@@ -1,4 +1,4 @@
-"""Keeps a deleted namespace's history, and a deleted object's values, out of the history's answers.
+"""Hides from history queries the records of deleted namespaces, and the field values of deleted objects.
 
 The dashboard's history has "marks" (records of events and changes) and "series" of usage samples. It
 identifies objects by name, and a name can pass to another tenant. So `queries.py` compares each mark and each
@@ -45,7 +45,10 @@ class Lifetimes:
         return self._namespaces[namespace]
 
     async def is_current(self, mark: pb.Mark) -> bool:
-        """Whether a mark belongs to the namespace that has its name now. Cluster-scoped marks always do."""
+        """Whether a mark is from its subject's current namespace, not from a deleted one of the same name.
+
+        It is always true for a mark without a namespace.
+        """
         if not mark.subject.namespace:
             return True
         creation = await self._creation(mark.subject.namespace)
@@ -59,7 +62,7 @@ class Lifetimes:
     async def samples(self, series: UsageSeries | None, namespace: str, since: float, until: float) -> bytes:
         """Returns the samples of a time span, without those of an earlier namespace of this name.
 
-        The result is a row of binary records of a fixed size, one for each sample.
+        The result has one binary record of a fixed size for each sample, one after the other.
         """
         if series is None:
             return b""

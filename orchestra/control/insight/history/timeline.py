@@ -4,8 +4,8 @@ A change is a client's creation, update or deletion of an object. A failover is 
 or a change of the leader (the master that runs the controllers). Times are seconds since the Unix epoch.
 
 Marks are kept in memory, in several "rings": buffers of a fixed size that drop their oldest marks. Each
-category of marks has its own ring, so that a flood in one category does not push out the others. It does no
-I/O.
+category of marks has its own ring, so that a flood in one category does not push out the others. This module
+does no I/O.
 """
 
 from collections import OrderedDict, defaultdict
@@ -59,7 +59,7 @@ class Timeline:
         self.serial = 0
 
     def add(self, mark: pb.Mark) -> None:
-        """Adds a mark. It replaces an older mark with the same id, and is ignored if that is not older."""
+        """Adds a mark. Of two marks with the same id, the later one is kept, or the first if they tie."""
         ring = self._rings[_ring_of(mark)]
         encoded = mark.SerializeToString()
         existing = ring.marks.get(mark.id)

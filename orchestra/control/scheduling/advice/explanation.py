@@ -58,6 +58,7 @@ class SchedulingExplanation:
     """The explanation for a subject. All fields after `pod` describe that one pod."""
 
     subject: SchedulingSubject
+    # The simulation's `placements` of pods on nodes, and the first pod that is `stuck`, if there is one.
     outcome: SimulationResult
     # The pod that the user has named, or else the first that gets no node, or else the subject's first pod.
     pod: core.Pod
@@ -66,7 +67,7 @@ class SchedulingExplanation:
     holds: Sequence[RejectionReason]
     # First the nodes that fit, by descending score. Then the others, the nearest first.
     nodes: Sequence[NodeExplanation]
-    # For a DaemonSet, the nodes besides `nodes` that get none of its pods.
+    # For a DaemonSet: the nodes that do not fit its pod template and get no pod, unless they are in `nodes`.
     others: Sequence[NodeExplanation] = ()
     # For a pod that fits nowhere, a sentence on whether preemption would help.
     preemption: str = ""
@@ -108,9 +109,11 @@ def examine(model: SimulatedCluster, subject: SchedulingSubject, uid: str = "") 
     pod = requested_pod or outcome.stuck or (*subject.waiting, *subject.placed)[0]
     with model.trial():
         if pod.spec.nodeName:
-            # Takes the pod off its node, to show where it would go if it were scheduled again.
+            # Without a node as its third argument, `set_pod` takes the pod off its node. That shows where the
+            # pod would go if it were scheduled again.
             model.set_pod(pod.metadata.uid, pod)
         else:
+            # Simulates the steps before this pod's turn, and stops before it would be scheduled.
             simulate(model, subject, until=pod)
         # `obstacle` is why the pod's PersistentVolumeClaims allow no node at all, or "".
         shape, obstacle = model.shape(without_node(pod))

@@ -73,8 +73,8 @@ class ClusterView:
         if changes_domains:
             self.topology.domains_changed()
         elif view.taints != taints:
-            # Some pod counts cover only the nodes that a pod's constraints allow. With other taints, pods ask
-            # for counts over other sets of nodes, so updating the old counts would only cost time.
+            # Some topology counts cover only the nodes that a pod's constraints allow. After a change of
+            # taints, those sets of nodes may differ, so updating the old counts would only cost time.
             self.topology.drop_partial_counters()
         for shape in moving:
             self.count(view, shape, 1)

@@ -116,7 +116,8 @@ def validate_pod_resources(errors: FieldErrors, spec: core.PodSpec, path: str) -
     pod_resources = spec.resources
     path = f"{path}.resources"
     validate_resources(errors, pod_resources, path)
-    # The comparisons below need quantities that parse, and errors about those are never lenient.
+    # The comparisons below need quantities that parse. A malformed quantity is never a lenient error, so
+    # continue only if all errors so far are lenient.
     if not all(each.lenient for each in errors.violations):
         return
     errors = errors.lenient

@@ -20,7 +20,8 @@ ADMIN_NAMESPACE: Final = "kube-system"
 def matching_wildcards(name: str) -> Iterator[tuple[str, bool]]:
     """Yields each wildcard that matches a name, the most specific first.
 
-    Each comes with the host's `one_label`: whether its star matches exactly one DNS label, as in an Ingress.
+    Each comes with a value of `Host.one_label`, which is True if the star matches exactly one DNS label, as
+    in an Ingress. So for `a.b.c` it yields ("*.b.c", True), ("*.b.c", False) and ("*.c", False).
     """
     labels = name.split(".")
     for cut in range(1, len(labels)):
@@ -57,10 +58,10 @@ def _matches_everything(rule: routes.Rule) -> bool:
 
 
 def isolate_hosts(hosts: Mapping[HostKey, routes.Host]) -> Mapping[HostKey, routes.Host]:
-    """Returns the hosts, with `ends_search` set on each host that another namespace's wildcard also matches.
+    """Returns the hosts, with `ends_search` set on each that a wildcard of an untrusted namespace matches.
 
-    The proxy then searches no less specific host. As in ingress-nginx, the requests that such a host does not
-    match go to the default backend.
+    `trusted_namespaces` defines the trusted ones. With `ends_search`, the proxy searches no less specific
+    host. As in ingress-nginx, the requests that match none of the host's rules go to the default backend.
     """
     wildcards = {
         key: set(map(_namespace_of, host.rules))

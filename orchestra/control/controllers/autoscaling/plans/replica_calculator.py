@@ -6,11 +6,13 @@ Values are in thousandths of their unit, and a *ratio* is a measured value divid
 adapter. A reading's `asked_ns` is the monotonic time at which it was requested, and its `items` are pairs of
 an object's name and its value.
 
-`observed` is the input of one decision: the `autoscaler`, its workload's `scale` subresource and `pods`, the
-`readings` by the metric's index, the agents' measurements (`loads`) by pod uid, and the current time by the
-monotonic clock (`now_ns`) and by the wall clock (`wall_ns`). `history` is what earlier decisions have
-recorded. Its `serving` maps each serving pod's uid to the time since which it serves, and its
-`past_serving_periods` has the start and the end for each pod that has recently stopped serving.
+A *decision* is one computation of an autoscaler's replicas, and `observed` is its input: the `autoscaler`,
+its workload's `scale` subresource and `pods`, the `readings` by the metric's index, the agents' measurements
+(`loads`) by pod uid, and the current time by the monotonic clock (`now_ns`) and the wall clock (`wall_ns`).
+
+`history` is what earlier decisions have recorded, with monotonic times. Its `serving` maps each serving pod's
+uid to the time since which it serves, and its `past_serving_periods` has the start and the end for each pod
+that has recently stopped serving. Its `serving_at` counts the pods that were serving at a given time.
 
 Kubernetes decides every 15 s, on measurements that all pods took at about the same time. Here a decision can
 follow the last within a second, on measurements of different ages. So this module also considers which pods
@@ -338,7 +340,7 @@ def _is_warming_up(observed: AutoscalerObserved, pod: core.Pod, sample: _Sample)
 def _latecomers(serving_since: Mapping[str, int], samples: Mapping[str, _Sample]) -> list[str]:
     """Returns the names of the latecomers. `serving_since` has the time since when each pod is serving."""
     late = []
-    # The earliest start of a measurement among the pods that were accepted so far.
+    # The earliest start of a measurement among the pods that the loop has found not to be latecomers.
     began_ns = math.inf
     by_time: dict[int, list[str]] = {}
     for name, since_serving_ns in serving_since.items():

@@ -49,7 +49,10 @@ def is_within(address: Address, spans: Iterable[Span]) -> bool:
 
 
 def has_foreign_ingress(service: core.Service, own_spans: Sequence[Span]) -> bool:
-    """Whether another controller has given the Service a host name, or an address outside `own_spans`."""
+    """Whether another controller has given the Service a host name, or an address outside `own_spans`.
+
+    `own_spans` are those of the current pool and of the former pool, whose addresses Services may still have.
+    """
     addresses = ingress_addresses(service)
     if len(addresses) < len(service.status.loadBalancer.ingress):
         return True

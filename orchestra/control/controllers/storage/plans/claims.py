@@ -81,8 +81,9 @@ def _plan_deletion(claim: Claim, observed: ClaimObserved) -> BinderStep:
         return BinderStep(
             event=("Normal", "InUse", f"the claim stays until the pod {min(observed.users)} is gone")
         )
-    # Record the deletion on the volume before the claim disappears. Only that record allows erasing the data.
-    # The record is an annotation with the uids of both, so that it never applies to another volume or claim.
+    # Record the deletion on the volume before the claim disappears. Without that record, the data is erased
+    # only if a user deletes the volume itself. The record is an annotation with the uids of the volume and
+    # the claim, so that it never applies to another volume or claim.
     for volume in observed.reserved:
         is_recorded = volume.metadata.annotations.get(CLAIM_DELETED) == claim_deleted_value(volume)
         if volume.spec.claimRef.uid == claim.metadata.uid and not is_recorded:

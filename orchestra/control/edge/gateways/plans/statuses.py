@@ -124,7 +124,7 @@ def gateway_status(
 def _overlap(listener: Listener, listeners: Iterable[Listener]) -> ConditionValue | None:
     """Returns the condition OverlappingTLSConfig, or None if no other HTTPS listener's hostname overlaps.
 
-    Browsers may send the requests for such listeners over one connection.
+    Browsers may send the requests for two listeners with overlapping hostnames over one connection.
     """
     if not listener.has_tls:
         return None
@@ -156,6 +156,7 @@ def route_status(
     stored = before.get("parents", [])
     parents = [each for each in stored if each["controllerName"] != CONTROLLER]
     if plan is not None:
+        # Each parentRef that names one of Orchestra's Gateways comes with its condition Accepted.
         for parent, accepted in plan.parents:
             condition = _amend_accepted(accepted, refusal, conflicts) if accepted.is_true else accepted
             # `plan.dropped` describes the route's invalid rules, which are left out.
