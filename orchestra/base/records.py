@@ -110,7 +110,7 @@ def _init_source(cls: Any, fields: tuple[Field[object], ...]) -> str:
 
 
 def _freeze(cls: Any, has_slots: bool) -> None:
-    """Makes instances immutable. As in the standard library, a subclass may set its own attributes."""
+    """Makes instances immutable. As in the standard library, those of a subclass may set non-fields."""
 
     def refuse_assignment(self: Any, name: str, value: object) -> None:
         if type(self) is cls or name in cls.__dataclass_fields__:
@@ -200,7 +200,7 @@ else:
 def record(cls: type[_T]) -> type[_T]:
     """Makes a hashable dataclass with slots that only the type checker treats as frozen.
 
-    It is for hot paths: the store creates several such objects for each write, and `frozen=True` makes that
-    five times slower.
+    It is for hot paths: the cluster's database creates several such objects for each write, and
+    `frozen=True` makes that five times slower.
     """
     return dataclass(slots=True, unsafe_hash=True)(cls)

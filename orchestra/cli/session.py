@@ -2,8 +2,9 @@
 
 `main.py` creates one Session for each command line. A command that makes only a few quick requests (a "short
 read") first runs without an event loop, on a blocking socket, because importing asyncio takes longer than the
-requests. If that turns out not to be sufficient, it is run again on asyncio with the same Session. A "master"
-is a control plane server.
+requests. If a request fails, needs a second page or returns a warning, or the command calls
+`require_event_loop`, the command is run again on asyncio with the same Session. A "master" is a control plane
+server.
 """
 
 import sys

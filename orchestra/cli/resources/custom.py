@@ -2,7 +2,7 @@
 
 `files.load` returns a custom object as a plain dictionary, because its kind is unknown. This module looks the
 kind up, in the CustomResourceDefinitions among the same manifests or on the server, and replaces the
-dictionary by a ParsedObject: the kind, the metadata as a message, and the other fields as JSON.
+dictionary by a ParsedObject: the kind, the metadata as a protobuf message, and the other fields as JSON.
 """
 
 from collections.abc import Sequence
@@ -100,7 +100,7 @@ def resolve_custom_objects(
     objects = []
     for obj in loaded.objects:
         if isinstance(obj, dict):
-            # `manifests` has each object's source, with its file and line, by the object's id().
+            # `loaded.manifests` maps the id() of each object to its source, which has the file and line.
             found = loaded.manifests.pop(id(obj))
             if (kind := by_type.get(_api_version_and_kind(obj))) is None:
                 version = obj["apiVersion"]

@@ -1,7 +1,8 @@
 """Implements `orchestra run`, which creates a pod with one container from flags, like `kubectl run`.
 
-Unlike with kubectl, --image is optional: without an image, the command runs from the node's own file system.
-`ChangePrinter` prints the result, and knows the --dry-run mode: `is_client_dry_run` or `is_server_dry_run`.
+Unlike with kubectl, --image is optional: without an image, the container runs a program from the node's own
+file system. `ChangePrinter` prints the result, and knows the --dry-run mode: `is_client_dry_run` or
+`is_server_dry_run`.
 """
 
 import asyncio

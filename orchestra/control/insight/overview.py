@@ -5,9 +5,10 @@ caller's permissions and request, and sends the differences from what the caller
 
 The overview has a summary and three lists: nodes, applications (top-level workloads, or pods without one),
 and volume claims. A "card" describes one item of a list, and a "window" is the requested page of a list. A
-"site" is an Ingress, a Gateway, a route or a Service. A "finding" is a problem that `orchestra doctor`
-reports. The state BAD means that an object needs attention, and BUSY that it is making progress or has a
-warning. The publisher's `machines` has the findings about nodes and volumes, and the nodes' total capacity.
+"site" is an Ingress, a Gateway, an HTTPRoute, a GRPCRoute or a Service. A "finding" is a problem that
+`orchestra doctor` reports. The state BAD means that an object needs attention, and BUSY that it is making
+progress or has a warning. The publisher's `machines` has the findings about nodes and volumes, and the nodes'
+total capacity.
 
 The publisher's `index` has an `EntryList` for each list. An "entry" has the pods of one item, their `counts`
 by state, and the item's `health`: its state and a short `status` text. An EntryList's `order` has the sort
@@ -63,7 +64,7 @@ _SITE_RESOURCES: Final = {
     kinds.INGRESS.kind: (kinds.INGRESS.group, kinds.INGRESS.plural),
     **{kind: (GATEWAYS, f"{kind.lower()}s") for kind in ("Gateway", "HTTPRoute", "GRPCRoute")},
 }
-# Further kinds whose contents may appear in the text of a site's problem.
+# Besides the sites themselves, the kinds whose contents may appear in the text of a site's problem.
 _CAUSE_KINDS: Final[tuple[Kind, ...]] = kinds.EVENT, kinds.ENDPOINT_SLICE, kinds.NETWORK_POLICY
 
 
@@ -82,9 +83,10 @@ async def overview(
     namespace = request.application.namespace or request.namespace
     listed: set[Kind] = {kind for kind in _SHOWN_KINDS if await permissions.may_list(kind, namespace)}
     sees_all_pods = await permissions.may_list(kinds.POD)
-    # MEMBERS is the permission to list the masters.
+    # MEMBERS is the permission to list the masters (the control plane servers).
     sees_masters = await permissions.has(MEMBERS)
-    # Taken before Gateways are checked. Most clusters have none, so the summary does not list them as hidden.
+    # The resources that the checks so far have denied, which the summary names. This is read before the check
+    # for Gateways, so that they are never named: most clusters have none.
     hidden = permissions.hidden
     routing = Attributes("list", GATEWAYS, "gateways"), Attributes("list", GATEWAYS, "httproutes", namespace)
     sees_gateways = all([await permissions.has(each) for each in routing])
@@ -132,7 +134,7 @@ class _Section:
         self._hidden: list[Any] = list(hidden)
         # The version of the index's list from which `names` was computed.
         self._version = -1
-        # The listing that was last sent.
+        # The last listing that was sent: the number of matching items, and the keys of those in the window.
         self._listing: pb.Listing | None = None
         # The items in the window.
         self.names: list[ObjectName] = []
@@ -196,7 +198,8 @@ class _Viewer:
         self._usage_version = -1
         self._granted = granted
         self._problems_max = request.problems
-        # Everything that the summary depends on. Viewers with the same key share one summary.
+        # The permissions and request fields that the summary depends on. Viewers with the same key share one
+        # summary, which the publisher drops when the cluster's state changes.
         self._summary_key = (
             namespace,
             frozenset(listed),
@@ -317,7 +320,7 @@ class _Viewer:
             yield from (_problem_of_finding(each, is_bad=is_bad) for each in publisher.master_findings)
         if kinds.NODE in self._listed:
             yield from self._problems_of_entries(index.nodes, lambda name: True, _PROBLEMS_PER_LIST)
-            # Nodes that are not ready were listed just above, and their explanations include the remedy.
+            # Skip the finding about nodes that are not ready: each of them is a BAD entry, see just above.
             yield from (
                 _problem_of_finding(it)
                 for it in publisher.machines.of_nodes

@@ -6,7 +6,8 @@ the informers, caches failed searches, and pauses a long search so that the even
 A "shape" has the fields of a pod that affect scheduling. The "view" is the scheduler's model of nodes and
 pods, and its `version` increases with every change. An "occupant" is a potential victim. The "work budget"
 limits how long the scheduler computes without yielding; any other "budget" is a PodDisruptionBudget. Sets of
-nodes are bitmasks. `SchedulerCache.cycle` is the algorithm that chooses a node for a pod.
+nodes are bitmasks. `SchedulerCache.cycle` is the algorithm that chooses a node for a pod. `Steps[T]` is a
+generator that yields wherever it may be paused, and returns a T.
 """
 
 import math
@@ -42,7 +43,8 @@ from orchestra.store.objects.verbs.evicting import EvictionCause
 # The nodes where preemption cannot help are cached for this many combinations of priority, requests and
 # ports.
 _SIZES_KEPT: Final = 64
-# The cost for the work budget, in about microseconds, of prechecking a node, and of a dry run on a node.
+# Costs for the work budget, in about microseconds per node: of `why_preemption_cannot_help`, and of a dry
+# run, which removes the node's occupants from the view on trial.
 _PRECHECK_UNITS: Final = 40
 _DRY_RUN_UNITS: Final = 1000
 
@@ -102,13 +104,13 @@ class Preemptor:
             return None
         pod_version = pod.metadata.uid, pod.metadata.resourceVersion
         if self._paused is None or self._paused[0] != pod_version:
-            # The potential nodes are those on which only other pods can be in this pod's way.
+            # `potential_nodes` leaves out the nodes that reject the pod whichever pods run there.
             nodes = cache.cycle.potential_nodes(shape) & ~union(
                 self._unhelpful_nodes(view, shape).current().values()
             )
             occupants = partial(self._occupants, cache, priority, {})
-            # The nominated node comes first, so that the search cannot end before the node whose victims are
-            # leaving already.
+            # The search stops after a fixed number of candidate nodes. The nominated node is tried first, so
+            # that it is not missed: the victims of this pod's earlier preemption are already leaving it.
             self._paused = (
                 pod_version,
                 choose_preemption_in_steps(
@@ -117,8 +119,8 @@ class Preemptor:
             )
         while True:
             try:
-                # The work budget is lifted during a step, because an exception would end the generator, and
-                # leave its dry run (a trial removal of victims) in the view. `spend` may raise afterwards.
+                # Each step tries one node. The work budget is lifted meanwhile, because DecisionPaused would
+                # end the generator and leave its dry run in the view. `spend` below raises it between steps.
                 with view.node_index.work_budget.limited(math.inf):
                     next(self._paused[1])
             except StopIteration as end:
@@ -153,7 +155,8 @@ class Preemptor:
         """
         placed = cache.view.pods_on(node)
         found = []
-        # `cache.reserved` maps the uid of each pod that has a node only in the view to its "namespace/name".
+        # `cache.reserved` maps uid to "namespace/name" for the pods that the view has on a node, but that the
+        # informer shows as unbound: they wait for their volumes, their own victims, or their binding.
         keys = [cache.reserved[uid].split("/", 1) for uid in placed if uid in cache.reserved]
         reserved = [self._pods.get(*key) for key in keys]
         unbound = [pod for pod in reserved if pod is not None and not pod.spec.nodeName]

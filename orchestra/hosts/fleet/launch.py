@@ -52,8 +52,9 @@ class Launch:
     changes: RollingChanges
     # The backup from which a new cluster is restored, if there is one.
     restore: FleetRestore | None = None
-    # The SSH target and port of each host that this command has read from an inventory file. Only their nodes
-    # lose labels that the inventory lacks: for a host named on the command line, the labels may be unknown.
+    # The SSH target and port of each host that this command has read from an inventory file. Node labels that
+    # the inventory lacks are removed only for these hosts, because a host that is named on the command line
+    # may come without its labels.
     hosts_in_file: Collection[tuple[str, int]] = ()
     # `RemoteHost.restart` returns a sentence for the user that names the init system which keeps Orchestra
     # running. These are the ones that were shown already. Each is shown once, not for every host.
@@ -165,7 +166,7 @@ class Launch:
         fleet = self.fleet
         is_new = not fleet.cluster.master_hosts()
         await fleet.run_on_each(fleet.remotes, self._prepare)
-        # If DHCP has given masters new addresses, repair that first, because all later steps need a majority.
+        # If DHCP has given masters new addresses, repair that first: all later steps need a Raft quorum.
         have_moved = await readdress_masters(fleet)
         # Restart agents with the masters' current addresses: all if masters have just moved, and otherwise
         # only those that are stopped or not Ready, since they may have missed an earlier move.
@@ -323,7 +324,8 @@ def _outdated_settings(remote: RemoteHost) -> dict[str, Settings]:
 
     That is a role whose settings have changed, or any role if the host's last change was interrupted.
     """
-    # `installed.fallback`, the release to roll back to, is set only until a change has passed its check.
+    # `installed.fallback` is the release to roll back to. It is set before a restart with a new release or
+    # new settings, and cleared after the host's health check or the rollback.
     installed = remote.installed
     wanted = {role: remote.desired_settings(role) for role in ROLES if installed.has_joined(role)}
     return {

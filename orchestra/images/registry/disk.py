@@ -112,12 +112,12 @@ class RegistryDisk:
         self._folder = folder
         self._pieces = folder / "pieces"
         self._drafts = folder / "uploads"
-        # Uploads have their own threads, so that the store's work does not queue behind them in the loop's
-        # pool.
+        # The registry has its own threads, so that the store's work does not queue behind uploads in
+        # asyncio's default executor.
         self._threads = ThreadPoolExecutor(4, "registry")
         self._lock = threading.Lock()
         # Whether drafts of an earlier run remain to be removed, which happens before the first new draft. The
-        # child processes of a master clear this, and leave the removal to their parent.
+        # child processes of a master set this to False, and leave the removal to their parent.
         self.has_old_drafts = True
 
     async def run(self, work: Callable[..., T], *arguments: Any) -> T:

@@ -1,4 +1,4 @@
-"""Finds the IP addresses of the masters, for the endpoints of the Service `kubernetes`.
+"""Finds the IP addresses of the masters (API servers), for the endpoints of the Service `kubernetes`.
 
 `assembly.py` gives a `MasterEndpoints` to the controller of that Service, which polls it. A master may
 advertise a host name or listen on a wildcard, but an endpoint needs an IP address.
@@ -29,7 +29,8 @@ class MasterEndpoints:
 
     `backend` is the store that the masters share, which also knows their addresses. `own_address` returns
     this master's HOST:PORT, where HOST is empty if it listens on all addresses. `is_advertised` is true if
-    the user has set that address with --advertise. It may then belong to a proxy, and is listed unchanged.
+    the user has set that address with --advertise. It may then belong to a proxy, so 127.0.0.1 is not
+    replaced by LOCAL_API_HOST in the result.
     """
 
     def __init__(

@@ -1,8 +1,8 @@
 """Starts the leader's maintenance of nodes: reboots, the rebalancing of pods, and the node autoscaler.
 
-The leader is the master that runs the controllers. `assembly.py` calls `start_maintenance` at the start of
-each term of leadership. The rebalancer evicts pods so that they move to better nodes, like Kubernetes'
-descheduler. The node autoscaler adds and removes nodes.
+The leader is the master (control plane server) that runs the controllers. `assembly.py` calls
+`start_maintenance` at the start of each term of leadership. The rebalancer evicts pods so that they move to
+better nodes, like Kubernetes' descheduler. The node autoscaler adds and removes nodes.
 
 The `StoreBackend` is the cluster's store, which also knows the addresses of all masters. The `ControlPlane`
 holds the term's informers, controllers and Event recorder, and the `hub`, which has a session with each
@@ -47,7 +47,7 @@ def start_maintenance(
         return len(live), [address for address in backend.addresses() if address not in live]
 
     def send_reboot(node: str, reboot: Reboot) -> None:
-        """Tells a node's agent to carry out a reboot. `reboot` is its record, from the Node's annotation."""
+        """Tells a node's agent to reboot. `reboot` is parsed from the Node annotation that tracks it."""
         session = plane.hub.session(node)
         # A session is `synced` once the agent has applied its initial snapshot of the cluster's state. Until
         # then nothing is sent, which is harmless because the reboot controller repeats the request.
@@ -74,5 +74,5 @@ def start_maintenance(
             module = await import_in_thread("orchestra.master.leader.node_autoscaler")
             await module.create_node_autoscaler(backend, autoscaler_settings, plane).run()
 
-        # "node-demand" is also the node autoscaler's name in Events and in its writes.
+        # "node-demand" is also the name under which the node autoscaler records Events and writes objects.
         supervisor.start("node-demand", run_node_autoscaler)

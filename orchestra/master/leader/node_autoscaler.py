@@ -1,6 +1,6 @@
 """Creates the node autoscaler, which adds and removes nodes by calling the user's provider program.
 
-`maintenance.py` loads this module only if the master has the flag --node-provider.
+`maintenance.py` loads this module only if the master (the control plane server) has the flag --node-provider.
 """
 
 from functools import partial

@@ -1,8 +1,8 @@
 """Health checks of a running cluster's nodes, and of the background tasks in a master.
 
 Each check yields `Finding` objects: a fault, its remedy, and whether the fault is fatal, which means that it
-keeps the cluster from working. The diagnostic command `orchestra doctor` and the masters (control plane
-servers, for the dashboard) call them with data that they have already fetched.
+keeps the cluster from working. The diagnostic command `orchestra doctor` calls the checks with data that it
+has already fetched. A master (a control plane server) also calls `node_findings`, for the web dashboard.
 
 Each node's agent (its kubelet) sends probe packets to other nodes, and reports faults of these network paths
 in its Node condition PodNetwork. The condition's reason is then the name of a `PathFaultType`.

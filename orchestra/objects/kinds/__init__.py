@@ -78,7 +78,7 @@ else:
     ObjectOrAnyT = TypeVar("ObjectOrAnyT")
 
 
-# The prefix of the store keys of all objects.
+# The prefix of all objects' keys in the store: the cluster's key-value database, which has the role of etcd.
 REGISTRY = "/registry/"
 # These kinds belong to the core group, but their messages are in `orchestra.pb.storage`.
 _IN_STORAGE_MODULE = ("PersistentVolume", "PersistentVolumeClaim")
@@ -165,7 +165,7 @@ class Kind(Generic[ObjectT_co]):
 
     @cached_property
     def module(self) -> ModuleType:
-        """The module of the kind's strategy. It is imported at the first access."""
+        """The module of the kind's strategy, imported at the first access. All custom kinds share one."""
         name = self.oneof if self.is_built_in else "added_kinds"
         return import_module(f"orchestra.objects.strategies.{name}")
 
@@ -182,10 +182,10 @@ class Kind(Generic[ObjectT_co]):
 class AddedKind(Kind["custom.CustomObject"]):
     """A custom kind, which a CustomResourceDefinition has added to a master. Get it from `added_kind`.
 
-    It has only names, and no version or schema, so the instance stays valid when the definition changes.
-    Masters of different clusters in one process can also share it. `registry.Registry.definition` returns the
-    current versions and schemas. The objects are CustomObject messages, each with its own apiVersion. Their
-    store keys include the API group.
+    It has only names, and no version or schema, so the instance stays valid when the definition changes. Its
+    `api_version` is just "GROUP/". `registry.Registry.definition` returns the current versions and schemas.
+    The objects are CustomObject messages, each with its own apiVersion. Their store keys include the API
+    group. If one process runs masters of several clusters, they share the instance.
     """
 
     is_built_in = False
@@ -500,6 +500,6 @@ def metadata_of(obj: ApiObject) -> "meta.ObjectMeta":
 
 
 def name_of(obj: ApiObject) -> str:
-    """Returns `namespace/name` for messages, or only the name of a cluster-scoped object."""
+    """Returns `namespace/name` to show to people, or only the name of a cluster-scoped object."""
     found = obj.metadata
     return f"{found.namespace}/{found.name}" if found.namespace else found.name

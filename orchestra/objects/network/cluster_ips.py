@@ -1,8 +1,8 @@
 """The rules for a Service's cluster IPs and IP families, and the IPAddress objects that record them.
 
 Each allocated cluster IP has an IPAddress object that is named after it and refers to the Service. The
-store's allocator (`store.objects.allocators.cluster_ips`) and the controller that repairs allocations use
-these functions.
+admission code that allocates the addresses (`store.objects.allocators.cluster_ips`) and the controller that
+repairs allocations use these functions.
 
 Source: Kubernetes, pkg/registry/core/service/storage/alloc.go.
 """
@@ -17,7 +17,7 @@ from orchestra.objects.validation.service_addresses import HEADLESS, PREFER_DUAL
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core, networking
 
-# The namespace and name of the Service for the API server.
+# The namespace and name of the Service for the API server: default/kubernetes.
 KUBERNETES_SERVICE_KEY: Final = ("default", KUBERNETES)
 _MANAGED_BY_LABEL: Final = "ipaddress.kubernetes.io/managed-by"
 _MANAGED_BY: Final = "ipallocator.k8s.io"
@@ -129,5 +129,5 @@ def owning_service(record: networking.IPAddress) -> tuple[str, str] | None:
 
 
 def is_created_by_allocator(record: networking.IPAddress) -> bool:
-    """Whether a master's allocator created the IPAddress object, as opposed to a user."""
+    """Whether Orchestra created the IPAddress object, as opposed to a user, according to its label."""
     return record.metadata.labels.get(_MANAGED_BY_LABEL) == _MANAGED_BY

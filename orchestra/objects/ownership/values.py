@@ -46,7 +46,7 @@ class FieldChanges(NamedTuple):
 
 def schema_errors(layout: Layout, value: Any, path: str = "") -> Iterator[str]:
     """Yields a message, in Kubernetes' wording, for each place where a value does not fit the layout."""
-    # A layout that contains itself allows arbitrary JSON.
+    # A layout that is its own `items` allows arbitrary JSON.
     if value is None or layout.items is layout:
         return
     type_ = dict if isinstance(value, dict) else type(value)
@@ -166,7 +166,7 @@ def changes(layout: Layout, old: Any, new: Any) -> FieldChanges:
             if len(old_value) == len(new_value) == 1:
                 _compare(inner, old_value[0], new_value[0], step, result)
                 continue
-            # Items with the same identity are owned together, as one value.
+            # Several items with the same step are owned together, as one value.
             if old_value[0] is not _ABSENT and (len(old_value) == 1 or len(new_value) == 1):
                 result.removed[step] = _full_branch(inner, old_value[0]) if len(old_value) == 1 else {}
             if new_value[0] is not _ABSENT:
@@ -218,7 +218,7 @@ def _full_branch(layout: Layout, value: Any) -> FieldSet:
 
 
 def merged(layout: Layout, live: Any, applied: Any) -> Any:
-    """Merges an applied value into the live one. An applied null replaces only an atomic value."""
+    """Merges an applied value into the live one. An applied null replaces only an atomic or empty value."""
     if not live or layout.is_whole(live) or layout.is_whole(applied):
         return applied
     if isinstance(live, list):
@@ -266,7 +266,7 @@ def _merged_list(layout: Layout, live: list[Any], applied: list[Any]) -> list[An
 
 
 def without(layout: Layout, value: Any, fields: FieldSet) -> Any:
-    """Returns an object or a list without the given fields. A value that becomes empty gives None."""
+    """Returns an object or a list without the given fields, or None if it is atomic or nothing is left."""
     if layout.is_whole(value) or not value:
         return None
 

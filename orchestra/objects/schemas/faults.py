@@ -2,8 +2,8 @@
 
 A `Violation` is a formatted error, with a field path, a message and a reason, like Kubernetes' field.Error.
 `validating.py` and `rules.py` create faults. Many are discarded again, because another branch of an `anyOf`
-matches or because the value has not changed in an update. So paths and messages are formatted only at the
-end.
+matches or because the value has not changed in an update. So paths and messages are formatted only after
+validation, for the faults that remain.
 """
 
 from collections.abc import Iterable
@@ -46,7 +46,8 @@ _DETAIL_LENGTH_MAX: Final = 5 * 1024
 class SchemaFault(NamedTuple):
     """One validation error, not yet formatted."""
 
-    # The path of the invalid value, as a pair of its parent's link and its key or index. None is the root.
+    # The path of the invalid value, as a linked list: (its parent's path, its key or index). None is the
+    # root.
     link: PathLink
     # Kubernetes' cause type, such as FieldValueInvalid.
     reason: str

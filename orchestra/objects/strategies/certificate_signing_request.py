@@ -19,7 +19,7 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb.certificates import CertificateSigningRequest as Request
 from orchestra.pb.certificates import CertificateSigningRequestCondition as Condition
 
-# The only signerName for which the masters issue certificates.
+# The only signerName for which the masters (the control plane servers) issue certificates.
 CLIENT_SIGNER: Final = "kubernetes.io/kube-apiserver-client"
 APPROVED: Final = "Approved"
 DENIED: Final = "Denied"
@@ -35,7 +35,7 @@ _USAGES: Final = (
     "ocsp signing", "s/mime", "server auth", "signing", "timestamping",
 )  # fmt: skip
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The texts for `explain` and OpenAPI, by protobuf message and field. The key "" describes the message itself.
 DOCS = {
     "CertificateSigningRequest": {
         "": "A request for a certificate. The signer issues it after `orchestra certificate approve`.",
@@ -122,6 +122,7 @@ class Approval(Subresource[Request]):
     writable_metadata = CLIENT_METADATA_FIELDS
 
     def copy(self, target: Request, source: Request) -> None:
+        """Copies the conditions from the client's object (`source`) to a copy of the stored object."""
         target.status.ClearField("conditions")
         target.status.conditions.extend(source.status.conditions)
 
@@ -161,6 +162,7 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
                 each.CopyFrom(decided[each.type])
 
     def set_subresource_timestamps(self, new: Request, old: Request, now_ns: int) -> None:
+        """Fills in the conditions' timestamps that a write of `status` or `approval` has left out."""
         now = time_from_ns(now_ns)
         transition_times = {
             (each.type, each.status): each.lastTransitionTime for each in old.status.conditions
@@ -195,7 +197,7 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
             errors.at_least("spec.expirationSeconds", spec.expirationSeconds, _EXPIRATION_SECONDS_MIN)
         if not spec.usages:
             errors.required("spec.usages", 'such as "client auth"')
-        # A longer list must contain a duplicate or an unknown usage within this prefix.
+        # The slice limits the number of errors. If it cuts the list, it has a duplicate or an unknown usage.
         for index, usage in enumerate(spec.usages[: len(_USAGES) + 1]):
             errors.one_of(f"spec.usages[{index}]", usage, _USAGES, optional=False)
             errors.unique(f"spec.usages[{index}]", usage, seen)

@@ -4,8 +4,9 @@ A ResourceQuota limits the total resource usage and the number of objects in a n
 `strategy.py` documents each attribute and hook of a strategy.
 
 `errors` collects the violations. Its checks `one_of` and `check` also return whether the value is valid, and
-`quantity` returns the parsed value, or None if it is invalid. `errors.with_kubernetes_*` records the field
-path or reason that Kubernetes reports, where ours differs.
+`quantity` returns the parsed value, or None if it is invalid. `errors.with_kubernetes_*` returns a view of
+`errors` whose violations also carry the field path or reason that Kubernetes would report. REST clients get
+that one, while Orchestra's command line shows our own.
 """
 
 from collections.abc import Iterable, Sequence
@@ -22,7 +23,7 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import INVALID, REQUIRED, FieldErrors
 from orchestra.pb import core
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The texts for `explain` and OpenAPI, by protobuf message and field. The key "" describes the message itself.
 DOCS = {
     "ResourceQuota": {
         "": "Limits the total resource usage and the number of objects in a namespace.",
@@ -79,7 +80,7 @@ class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
         # then those of spec.scopeSelector.
         requirements = scope_requirements(obj)
         scopes = {each.scopeName for each in requirements}
-        # Kubernetes reports errors in both without the index in the path.
+        # For both spec.scopes and spec.scopeSelector, Kubernetes' error paths have no list index.
         for index, each in enumerate(requirements):
             if index < len(obj.spec.scopes):
                 list_path = kubernetes_name_path = "spec.scopes"

@@ -1,4 +1,4 @@
-"""Parses YAML manifests into trees in which every value has its line number. `documents` calls it.
+"""Parses YAML manifests into trees in which every value has its line number. `documents.py` calls it.
 
 Unquoted scalars have the same meaning as for kubectl (sigs.k8s.io/yaml): `yes`, `no`, `on` and `off` are
 booleans, `0777` is octal, and a date stays a string. The trees are built from PyYAML's parser events, because

@@ -2,8 +2,8 @@
 
 A change of the voters takes two log entries: first the joint configuration C_old,new, then C_new once that
 is committed. A change of only the learners or of the context (the members' names and addresses) takes one.
-`RaftCore`, the public interface of this package, starts a change. `replication.py` continues it at each
-commit, and `output.py` finishes it.
+`RaftCore`, the public interface of this package, calls `start_change`. `replication.py` calls
+`leave_joint_if_committed`, and `output.py` calls `prune_removed_followers` and `step_down_if_removed`.
 
 A "node" is the id of a member, `state.node` is this member's own id, and NO_NODE stands for an unknown
 leader. Time is counted in ticks of Raft's timer, and `election_ticks` is the election timeout. `state.outbox`
@@ -40,7 +40,7 @@ def start_change(state: RaftState, voters: frozenset[int], learners: frozenset[i
         raise ValueError("a cluster needs a voter, and no member can be both voter and learner")
     current = state.log.configuration
     if state.node not in current.all_voters:
-        # This leader has been removed, and leads only until that entry is committed.
+        # The newest configuration gives this leader no vote. It leads only until that is committed.
         raise NotLeader(NO_NODE)
     if current.is_joint or state.log.configuration_index > state.log.commit:
         raise ChangePending("another membership change is in progress: try again in a moment")
@@ -66,7 +66,8 @@ def _append_configuration(state: RaftState, configuration: Configuration) -> int
         state.removed_followers[node] = state.now_tick
     for node in sorted(configuration.all_members & state.removed_followers.keys()):
         del state.removed_followers[node]
-    # Keep a `progress` for each other member, and for the removed ones. A new member is first sent `index`.
+    # Keeps a `progress` for each other member, and for the removed ones. Replication to a new member starts
+    # with the entry at `index`.
     update_followers(state, index)
     return index
 

@@ -1,10 +1,10 @@
 """Loads and starts the manager of the ingress proxy (HAProxy) when the node gets its first route.
 
-This is the only module of the package that an agent without routes imports. The agent passes every batch of
-updates from the master (an `Orders` message) through it. "Routes" are the proxy's configuration, which the
-master derives from Ingresses and Gateway API objects: listening ports, host names with their rules, and
-certificates. The manager's `pieces` are the node's copy of them, and `pieces.start_list()` announces that the
-master's full list follows.
+This is the only module of the package that an agent (the node's kubelet) without routes imports. The agent
+passes every batch of updates from the master (the control plane) through it, as an `Orders` message. "Routes"
+are the proxy's configuration, which the master derives from Ingresses and Gateway API objects: listening
+ports, host names with their rules, and certificates. The manager's `pieces` are the node's copy of them, and
+`pieces.start_list()` announces that the master's full list follows.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ class IngressLoader:
     """Passes the master's updates on to an `IngressManager`, which it creates when it is first needed.
 
     context: the agent's settings, the facts of its node, and its container runtime.
-    registry: iterates over the node's workers, each of which runs one pod.
+    registry: iterates over the agent's pod workers. Each is the object that runs one pod, its `pod`.
     save_routes: stores the routes on disk, for the next start of the agent.
     outbox: the queue of reports to the master.
     scale_to_zero: the agent's component that wakes workloads which are scaled to zero.
@@ -61,6 +61,7 @@ class IngressLoader:
     ) -> None:
         """Resumes with the routes stored on disk. Call it once the agent has taken over the running pods.
 
+        stored: the routes as a serialized `Orders` message, or b"" if there are none.
         start_pod: starts a static pod.
         record: records an Event. Its first argument is the involved object, where None stands for the node.
         """
@@ -85,6 +86,7 @@ class IngressLoader:
         the proxy, and the agent acknowledges the batch to the master when it ends. None means no wait.
         """
         if not self._is_loaded and any(order.object.HasField("route") for order in orders.orders):
+            # The first access to `_manager` creates it, and sets `_is_loaded`.
             pieces = self._manager.pieces
             if self._is_listing:
                 pieces.start_list()

@@ -1,9 +1,9 @@
 """Manages one static pod that runs HAProxy: starts and stops the pod, probes it, and applies configurations.
 
 `manager.py` has one `ProxyPod` for the ingress proxy, and one for the relay, a second HAProxy that forwards
-connections to the proxy on a rootless node. The agent runs each pod in a worker with a state machine, as it
-does any other pod. The readiness and liveness probes of these pods are done here, through HAProxy's admin
-socket.
+connections to the proxy on a rootless node. The agent (the node's kubelet) runs each pod in a worker, an
+object with a state machine, as it does any other pod. The readiness and liveness probes of these pods are
+done here, through HAProxy's admin socket.
 
 A container's `run` is a number that grows with each restart. An endpoint is the address of a backend to which
 HAProxy sends requests. A `ProxyEnvironment` has the facts about the node that the manifests depend on.
@@ -113,7 +113,8 @@ class ProxyPod:
     def is_outdated(self) -> bool:
         """Whether a new pod would get a different manifest.
 
-        `manager.py` replaces such a pod only if HAProxy has to start again, or keeps failing to take changes.
+        `manager.py` replaces such a pod only when its container is about to restart anyway, or when applying
+        configurations to it keeps failing.
         """
         worker = self.worker
         # A manifest's uid is a digest of its content, and a started pod's uid is that with a random suffix.
@@ -132,7 +133,7 @@ class ProxyPod:
         if (worker := self.worker) is None:
             return f"the pod {self.name} is not there"
         state = worker.state
-        # `failure` is the (reason, message) of a failed pod.
+        # `failure` is the (reason, message) of a failed pod. `sandbox_error` is why the pod's setup failed.
         why = (state.failure and state.failure[1]) or state.sandbox_error
         # A container's start is blocked if its image or its configuration is missing.
         if state.app_containers[0].start_blocked:
@@ -185,10 +186,12 @@ class ProxyPod:
         if (worker := self.worker) is None:
             return
         state = worker.state
+        # Once the pod is deleted, `state.grace_ns` is the grace period in effect, which `at_once` cuts short.
+        # `state.plan.grace_ns` is the manifest's terminationGracePeriodSeconds.
         if not state.deleted or (at_once and state.grace_ns and state.stage is Stage.STOPPING):
             grace_ns = 0 if at_once else state.plan.grace_ns
-            # Normally a pod stops only after a master has confirmed that no node routes to it any more.
-            # `skip_drain` skips that wait, because no confirmation will come for this pod.
+            # Normally a pod stops only after the control plane has confirmed that no node routes to it any
+            # more. `skip_drain` skips that wait, because no confirmation will come for this pod.
             await self._registry.tell_by_uid(worker.uid, events.PodDeleted(grace_ns, skip_drain=True))
 
     async def prepare(self, program: HAProxyProgram, desired: DesiredConfig) -> None:
@@ -197,7 +200,7 @@ class ProxyPod:
             return
         self._attach_volume(worker, program)
         # HAProxy's uid is also its gid. It reads its files as a member of their group, and can write only to
-        # the folders of its sockets. With -1, chown keeps the agent's own user and group.
+        # the folders of its sockets. Without a runAsUser, `user` is -1, with which chown changes nothing.
         user = worker.pod.spec.containers[0].securityContext.runAsUser or -1
         os.chown(self.folder, -1, user)
         self.folder.chmod(0o2750 if user > 0 else 0o700)
@@ -242,8 +245,9 @@ class ProxyPod:
 
     def _attach_volume(self, worker: LocalPod, program: HAProxyProgram) -> None:
         """Links `folder` to the pod's volume, and creates the object that configures HAProxy there."""
-        # The volume is reached through the root directory of the containers' parent process. Replace
-        # /proc/self in that path, because the agent's subprocesses have to follow the link too.
+        # The volume is mounted only in the mount namespace of the spawner, the containers' parent process.
+        # `spawner_root` is the path prefix that leads there: /proc/self/fd/N, or "" if it is our namespace.
+        # Replace /proc/self in it, because the agent's subprocesses have to follow the link too.
         root = self._context.runtime.spawner_root.replace("/proc/self", os.path.realpath("/proc/self"))
         self.folder.parent.mkdir(mode=0o711, exist_ok=True)
         self.folder.unlink(missing_ok=True)

@@ -6,7 +6,8 @@ does no I/O.
 
 The agent (the node daemon) keeps a gRPC stream to the master, its "session". Pieces arrive on it in batches
 of updates (`Orders` messages), in which each order adds, replaces or removes one object. A session begins
-with a full list of all objects, and `Orders.synced` marks the batch that completes that list.
+with a full list of all objects, and `Orders.synced` marks the batch that completes that list. Only its pieces
+may take longer to arrive: see `_is_pending`.
 """
 
 from collections import Counter
@@ -35,7 +36,7 @@ class RoutePieces:
         # The part of a session's full list that has arrived, which takes effect only as a whole. None at
         # other times.
         self._listed: dict[_Key, bytes] | None = None
-        # Whether the session's initial snapshot of all other objects is complete.
+        # Whether a batch with `Orders.synced` has arrived in this session.
         self.is_synced = False
         # Whether the master has just taken over from another, and is still computing its routes. It then
         # sends a placeholder object with `routes_pending`, and removes it once the list is complete.

@@ -44,7 +44,7 @@ class NodeFacts:
     """The properties of the node, and of one pod on it, from which environment variables are computed."""
 
     name: str
-    # The node's IP address. The agent updates it when the machine's address changes.
+    # The node's IP address. The agent (the node's kubelet) updates it when the machine's address changes.
     address: str
     # The node's allocatable CPU and memory. The downward API reports them for a container without limits.
     cpu_millis: int
@@ -95,12 +95,13 @@ _NO_SOURCES = VariableSources()
 class HostPort:
     """A declared containerPort, and the port on which the container really listens for it.
 
-    The pod's state that the agent saves on disk has the fields in this order.
+    Do not reorder the fields: `lifecycle/checkpoint.py` restores them from disk by position.
     """
 
     name: str
     container_port: int
-    # The listening port: on the node if the pod shares the node's network, otherwise in the pod's namespace.
+    # The listening port: on the node if the pod shares the node's network, otherwise in the pod's own network
+    # namespace.
     host_port: int
     protocol: str = "TCP"
     # The IP address to listen on, or "" for the node's address.
@@ -125,8 +126,8 @@ def _port_variable_names(index: int, name: str) -> list[str]:
 def fixed_port(container: core.Container, port: core.ContainerPort) -> int:
     """Returns the containerPort if the program listens on exactly that port, or 0 if the node may choose.
 
-    That is assumed if the container runs its image's own command, or if the manifest sets PORT or PORT_<NAME>
-    to the containerPort. The node then has to reserve that very port.
+    The program is assumed to listen on the containerPort if the container runs its image's own command, or if
+    the manifest sets PORT or PORT_<NAME> to that number. The node then has to reserve that very port.
     """
     if container.image and not container.command:
         return port.containerPort

@@ -1,9 +1,12 @@
 """Creates `ssl.SSLContext` objects from our `Tls` settings, and explains TLS errors in plain words.
 
 Orchestra's gRPC client and server use it, as do a few other TLS clients and servers. An "authority" is a CA
-certificate. `Tls.server_name` is set for connections within a cluster, and `Tls.requires_client` is whether
-a server demands a client certificate. The constants of `causes` are error messages. In all error messages,
-"it" is the peer, because they are shown after the peer's address.
+certificate. `Tls.requires_client` is whether a server demands a client certificate. `Tls.server_name` is set
+for connections within a cluster. It is the name that the server's certificate must have, whatever address is
+dialed, such as "orchestra.cluster" for all control plane servers.
+
+The constants of `causes` are error messages. In all error messages, "it" is the peer, because they are shown
+after the peer's address.
 """
 
 import hashlib
@@ -85,7 +88,7 @@ def new_client_context(tls: Tls) -> ssl.SSLContext:
     else:
         context.load_default_certs()
     # Within a cluster, never match the Common Name: a user's certificate has the user's name there, which
-    # could equal the servers' name.
+    # could equal `tls.server_name`.
     context.hostname_checks_common_name = not tls.server_name
     if tls.certificate or tls.key:
         load_certificate(context, tls)

@@ -1,7 +1,7 @@
 """The REST handler of `pods/log`: streams a container's log as plain text or over a WebSocket.
 
-The log comes through `PodStreams` from the agent on the pod's node. `assembly.py` registers the handler.
-A `RestCall` is an HTTP request with its parsed path (`target`) and its parsed `query`. For a missing
+The log comes through `PodStreams` from the agent (the kubelet) on the pod's node. `assembly.py` registers the
+handler. A `RestCall` is an HTTP request with its parsed path (`target`) and its parsed `query`. For a missing
 parameter, the query's `text` returns "", `flag` returns False, and `number` returns None.
 """
 
@@ -46,7 +46,7 @@ class LogHandler:
             choose_protocol(request, ("binary.k8s.io", _BASE64_PROTOCOL)) if is_websocket(request) else None
         )
         pod = await find_pod(self._objects, namespace, name)
-        # The name may be omitted if the pod has only one container.
+        # The client may omit the container's name if the pod has only one container.
         options.container = choose_container(pod, options.container)
         if not pod.spec.nodeName:
             return HttpResponse(204)

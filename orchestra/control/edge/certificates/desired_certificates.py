@@ -18,7 +18,8 @@ from orchestra.pb import networking
 
 # Let's Encrypt's limit for one certificate.
 CERTIFICATE_HOSTS_MAX: Final = 100
-# For how many hosts one object may request certificates. Their status has to fit into an annotation.
+# For how many hosts one object may request certificates. The controller writes the status of all those
+# certificates into one annotation of the object, where it has to fit.
 OBJECT_HOSTS_MAX: Final = 200
 # How many host names of an object are read. Orchestra serves no object that has more.
 _NAMED_MAX: Final = 10_000
@@ -66,7 +67,7 @@ def _initial_result(
 
 def _add_secret(desired: DesiredCertificates, where: str, secret: str, hosts: Sequence[str]) -> None:
     """Adds the hosts of a Secret, or a problem. `where` names the part of the object for a message."""
-    # `dns_subdomain` returns the errors of a name.
+    # `dns_subdomain` returns an error message, or None for a valid name.
     if not secret or dns_subdomain(secret):
         desired.problems.append(f"{where} needs a valid name of a Secret for its certificate")
     elif not hosts:
@@ -108,7 +109,10 @@ def _json_objects(parent: object, name: str) -> list[dict[str, Any]]:
 def of_gateway(
     spec: object, namespace: str, annotations: Mapping[str, str], is_served_by_orchestra: bool
 ) -> DesiredCertificates:
-    """Returns what a Gateway requests: each HTTPS listener's hostname, in the listener's first Secret."""
+    """Returns what a Gateway requests: a certificate for the hostname of each HTTPS listener.
+
+    It is to be stored in the Secret that the listener's first `certificateRefs` entry names.
+    """
     listeners = [(each, str(each.get("hostname") or "")) for each in _json_objects(spec, "listeners")]
     desired = _initial_result((host for _, host in listeners), annotations, is_served_by_orchestra)
     if not desired.issuer:

@@ -28,7 +28,7 @@ VARIABLE_FIELDS = (
 )
 # The fields that a file in a volume may refer to. Only a file can hold all labels or annotations.
 _FILE_FIELDS = ("metadata.annotations", "metadata.labels", *VARIABLE_FIELDS[:3])
-# A reference to a single label or annotation, such as metadata.labels['app']. The groups are map and key.
+# A reference to one label or annotation, such as metadata.labels['app']. It captures "labels" and "app".
 _MAP_ENTRY_REFERENCE = re.compile(r"metadata\.(labels|annotations)\['([^']*)'\]")
 _STANDARD_RESOURCES = ("cpu", "memory", "ephemeral-storage")
 _BYTE_DIVISORS = ("1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei")

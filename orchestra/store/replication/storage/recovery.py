@@ -1,8 +1,8 @@
 """Creates the Raft state machine (`RaftCore`) of a starting member, from the contents of its data directory.
 
-A member is one server of the store's Raft group, and the class `Member` calls this module once. The contents
-are the hard state (term, vote and commit index), the "mark" of the newest snapshot (its last index and term,
-and the members there), and the log entries after that snapshot.
+A member is one server of the Raft group that replicates the cluster's key-value store. The class `Member`
+calls this module once. The contents are the hard state (term, vote and commit index), the "mark" of the
+newest snapshot (its last index and term, and the members as of that index), and the log entries after it.
 """
 
 import random
@@ -15,7 +15,7 @@ from orchestra.store.raft.state import RestoredState
 from orchestra.store.replication.settings import MemberSettings
 from orchestra.store.replication.storage.datadir import DataDirectory
 
-# Limits the size of the committed entries that the Raft loop gets to apply at one time.
+# Limits the size of the committed entries that the core returns at one time, to be applied to the store.
 APPLY_BYTES_MAX = 256 * 1024
 
 

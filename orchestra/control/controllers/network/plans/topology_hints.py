@@ -89,7 +89,7 @@ def _loans(
     have (`shares`), and how many it needs at least (`minimums`).
     """
     surplus = {zone: present.get(zone, 0) - max(share, minimums[zone]) for zone, share in shares.items()}
-    # No node of these zones sends traffic, so their endpoints would be idle.
+    # A zone that is not in `shares` is expected to send no traffic, so it can lend all its endpoints.
     surplus |= {zone: count for zone, count in sorted(present.items()) if zone not in shares}
     loans: dict[str, list[str]] = {}
     while True:
