@@ -18,7 +18,7 @@ class AgentSettings:
 
     # The name of the Node object.
     name: str
-    # HOST:PORT of each known master.
+    # HOST:PORT of each known master (control plane server).
     masters: Sequence[str]
     data_dir: Path
     # The node's IP address. With "", the agent uses the source address of its route to the masters.

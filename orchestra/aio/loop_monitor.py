@@ -7,6 +7,7 @@ uvloop has no hook for an iteration, but a timer fires at most once in each. So 
 of a short timer is the length of one iteration, to within the timer's interval. Such a timer would waste CPU
 time on an idle loop. An idle loop therefore gets a slow timer, and the kernel's CPU-time timer (SIGPROF)
 signals when work has begun. The same signal interrupts a long iteration, and its handler records the stack.
+Below, "the timer" is the event loop's timer, not the kernel's.
 """
 
 import asyncio
@@ -90,7 +91,7 @@ class LoopMonitor:
         self._due = time.monotonic()
         # The CPU time of the loop's thread when the timer last fired.
         self._thread_cpu_time = time.thread_time()
-        # The monotonic time and the thread's CPU time at the start of the period that decides on idleness.
+        # The monotonic time and the thread's CPU time from which `_check_idle` measures the share of a core.
         self._period_start = self._due, self._thread_cpu_time
         # The stack that the SIGPROF handler has recorded in the current iteration, or "".
         self._stack = ""
@@ -114,7 +115,7 @@ class LoopMonitor:
             self._timer = None
 
     def _on_timer(self) -> None:
-        """Records the iteration that has just ended, and sets both timers again."""
+        """Records the iteration that has just ended, and sets the loop's and the kernel's timer again."""
         now = time.monotonic()
         thread_cpu_time = time.thread_time()
         cpu_seconds = thread_cpu_time - self._thread_cpu_time

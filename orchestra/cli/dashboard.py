@@ -47,7 +47,7 @@ class BrowserRelay(MasterRelay):
     """Relays a browser's connections to a ready master.
 
     The base class accepts the connections, calls `_serve` for each, and probes the masters to choose a ready
-    one. A connection to a master may take as long as such a probe (PROBE_TIMEOUT_SECONDS).
+    one. Connecting to a master has the same timeout as a probe (PROBE_TIMEOUT_SECONDS).
 
     `authorities` has the PEM certificates of the cluster's certificate authorities. If it is empty, the relay
     speaks plain HTTP to the masters too. OPEN_PATH redirects to the sign-in `link`, but only once.
@@ -78,7 +78,7 @@ class BrowserRelay(MasterRelay):
                 await self._relay(client, first)
 
     def _location_for(self, client: socket.socket) -> str:
-        """Returns the sign-in link if it is unused and the client is this user's, else the plain page."""
+        """Returns the sign-in link if it is unused and the client has our uid, else the dashboard's path."""
         owner = peer_socket_owner(client.getsockname(), client.getpeername()) if self._link else None
         if owner is None or owner.uid != os.getuid():
             return "/dashboard/"

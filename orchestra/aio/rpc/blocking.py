@@ -1,8 +1,8 @@
 """A minimal gRPC client on a blocking socket, for calls with one request message. It does not use asyncio.
 
 Short commands such as `orchestra get` use it, because importing asyncio takes longer than the command itself.
-Every failure raises `BlockingCallError`. The caller then repeats the call with the asyncio client
-(`channel.open_channel`), which can fail over, retry and decode errors.
+Every failure but a refused connection raises `BlockingCallError`. The caller then repeats the call with the
+asyncio client (`channel.open_channel`), which can fail over, retry and decode errors.
 
 The module `causes` has the messages that tell users why a connection has failed.
 """
@@ -72,7 +72,7 @@ class BlockingChannel:
         has_others: the caller can fail over to other servers, so a silent server is given up sooner.
         """
         connect_seconds, self._seconds = seconds or (CONNECT_SECONDS, ANSWER_SECONDS)
-        # The timeout of one read. It is the shorter one only until the server has sent its first bytes.
+        # The timeout of one read. `_exchange` sets it to `_seconds` once the server has sent its first bytes.
         self._read_timeout_seconds = FIRST_BYTES_SECONDS if has_others else self._seconds
         self._keepalive = FAILOVER_KEEPALIVE if has_others else CLIENT_KEEPALIVE
         host, _, port = address.rpartition(":")

@@ -1,7 +1,7 @@
 """Chooses the "engine" that carries gRPC calls: Orchestra's own HTTP/2 implementation, or the library grpcio.
 
-The function `open_channel` (for clients) and the class `RpcServer` call it. Each engine is imported only when
-it is used, to keep start-up fast.
+The function `open_channel` (for clients) and the class `RpcServer` use this module. Each engine is imported
+only when it is used, to keep start-up fast.
 """
 
 import os
@@ -65,7 +65,7 @@ def new_server(
             request_bytes_max=request_bytes_max,
             response_bytes_max=response_bytes_max,
             tls=tls,
-            # At the limit of connections, this closes an unauthenticated one to make room for a new one.
+            # A guarded server at its limit of connections closes an unauthenticated one to accept a new one.
             is_guarded=needs_origin,
             web=web,
         )

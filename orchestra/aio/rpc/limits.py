@@ -17,8 +17,8 @@ GRPC_DEFAULT_RESPONSE_BYTES_MAX: Final = 4 * 1024 * 1024
 # The largest message between masters. A Raft log entry is at most as large as a request, and a large entry is
 # sent in a message of its own.
 PEER_BYTES_MAX: Final = 16 * 1024 * 1024
-# The most metadata of a call. A status lists all field violations in its trailing metadata, and gRPC's
-# default of 8 KiB has room for only about thirty.
+# The most metadata of a call. An error lists all invalid fields of a request in the trailing metadata, and
+# gRPC's default of 8 KiB has room for only about thirty.
 METADATA_BYTES_MAX: Final = 256 * 1024
 # Concurrent streams on one connection, and calls on all connections of a server.
 STREAMS_PER_CONNECTION_MAX: Final = 4096
@@ -80,15 +80,15 @@ SESSION_KEEPALIVE: Final = Keepalive(interval_ms=1000, timeout_ms=2000, without_
 # For the agent's side. The agent applies a shorter connect timeout of its own, which depends on the cluster's
 # size.
 AGENT_KEEPALIVE: Final = SESSION_KEEPALIVE._replace(connect_ms=60_000)
-# For sessions in the largest clusters, and for connections that relay sessions. It detects a loss in 10 s.
+# For sessions in the largest clusters, and for connections that relay them. It detects a dead peer in 10 s.
 LARGE_CLUSTER_KEEPALIVE: Final = Keepalive(interval_ms=4000, timeout_ms=5000, without_calls=True)
 # Between masters. Raft's own timeouts decide what a silent peer means.
 PEER_KEEPALIVE: Final = Keepalive(interval_ms=1000, timeout_ms=2000, without_calls=True)
-# For users' clients. They ping only while a call, such as a watch or a log stream, is open. The timeout is
-# long, because a single master leaves nothing to fail over to, and a busy machine may answer late.
+# For users' clients that know only one master. They ping only while a call, such as a watch or a log stream,
+# is open. The timeout is long, because there is nothing to fail over to, and a busy machine may answer late.
 CLIENT_KEEPALIVE: Final = Keepalive(interval_ms=5000, timeout_ms=10_000, without_calls=False)
-# For the server's side of an HTTP/2 connection that is not gRPC. It carries no agent's session, so a loss
-# need not be detected quickly, and curl can take long to answer a ping.
+# For the server's side of an HTTP/2 connection that is not gRPC. It carries no agent's session, so a dead
+# peer need not be detected quickly, and curl can take long to answer a ping.
 WEB_KEEPALIVE: Final = Keepalive(30_000, 60_000, without_calls=True, allows_pauses=True)
 # For the server's side of a user's gRPC connection. The client program may be busy or suspended for any time,
 # and its network may be down for 20 s. A machine that has died is detected within 40 s.

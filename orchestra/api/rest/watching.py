@@ -1,10 +1,10 @@
 """The REST handler for watches: a stream of events, over plain HTTP or a WebSocket.
 
-`routes.py` registers it for every stored kind. The store delivers events in batches, and a batch without
-events is an opportunity for a bookmark. All watchers of a change share one `ObjectEvent`, whose dictionary
-`forms` caches the encoded event, so that it is encoded once for each format. A revision is a resourceVersion
-as a number. `call.resource` is the requested kind in the URL's API version, and its `stored` is that kind as
-the store has it.
+`routes.py` registers it for every stored kind. The store delivers events in batches. A batch without events
+only reports the revision that the watch has reached, which may be sent as a bookmark. A revision is a
+resourceVersion as a number. All watchers of a change share one `ObjectEvent`, whose dictionary `forms` caches
+the encoded event, so that it is encoded once for each format. `call.resource` is the requested kind in the
+URL's API version, and its `stored` is that kind as the store has it.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ from orchestra.store.objects import ObjectBatch, ObjectEvent, ObjectWatch
 
 # How often a watch asks the store for a bookmark.
 BOOKMARK_SECONDS: Final = 60.0
-# The store offers bookmarks more often while there are many writes. They are sent at most once in this time.
+# The store sends empty batches more often during many writes. At most one in this time becomes a bookmark.
 _BOOKMARK_INTERVAL_SECONDS_MIN: Final = 4.0
 # A larger `timeoutSeconds` is reduced to this, which is ten years.
 _TIMEOUT_SECONDS_MAX: Final = 10 * 365 * 86_400
@@ -121,7 +121,8 @@ class _EventSender:
         self._kind = call.resource.stored
         self._format = renderer.response_format._replace(pretty=False)
         # This watch's key in `ObjectEvent.forms`. It is a string, because a string caches its hash. `serial`
-        # differs between the definitions of a custom kind, and `included` is how much of each object is sent.
+        # changes whenever a custom kind's CustomResourceDefinition does. `included` says what is sent of each
+        # object: "Object", "Metadata" or "None".
         self._cache_key = sys.intern(
             repr((*self._format, call.resource.api_version, call.resource.serial, renderer.included))
         )
@@ -171,7 +172,7 @@ class _EventSender:
         )
 
     async def _encode_batch_in_thread(self, batch: ObjectBatch) -> Iterable[bytes]:
-        """Like `_encode_batch`, but encodes large objects in a thread, for which all watches take turns."""
+        """Like `_encode_batch`, but encodes large objects in a thread, one at a time across all watches."""
         if self._format.as_kind == TABLE:
             return await compute_in_thread(lambda: list(self._encode_batch(batch)), "encoding")
         for event in batch.events:
@@ -200,7 +201,7 @@ class _EventSender:
             yield self._bookmark(batch.revision, ends_initial=True)
 
     def _encode_table_cached(self, event: ObjectEvent) -> bytes:
-        """Returns an event as a Table. A row shows ages, so a cached one is valid only within one second."""
+        """Returns an event as a Table. Its row shows ages, so it is cached only for the current second."""
         if not self._has_sent_columns:
             return self._encode_table(event.type, event.encoded())
         forms = event.forms

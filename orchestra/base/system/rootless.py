@@ -25,8 +25,8 @@ _SUBORDINATE_ID_MIN = 100_000
 _SUBORDINATE_ID_COUNT = 65_536
 # The text that is written to /proc/PID/uid_map must fit into one memory page.
 _RANGES_MAX: Final = 100
-# Part of a message. An agent keeps using a single user ID while it has pods or images from before its user
-# got subordinate IDs. The agent reports that with these words, and `orchestra up` searches the report for
+# An agent keeps using a single user ID while it has pods or images from before its user got subordinate IDs.
+# These words are part of the message in which it says so. `orchestra up` searches the Node's conditions for
 # them.
 PREDATE_IDS_MESSAGE: Final = "are older than its subordinate ids"
 

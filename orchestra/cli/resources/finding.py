@@ -4,8 +4,8 @@ Most verbs start by calling `find`. An object that does not exist does not stop 
 the other objects, and then raises `Reported`, an error that carries a formatted line for each failure.
 
 A `Session` is one run of a command: its flags (`options`), positional `arguments`, namespace and API client.
-A `Selection` is what the arguments name: `kinds`, and `targets`, the (kind, name) of each named object. `all`
-is the argument of `get all`, which stands for a set of common kinds.
+A `Selection` is what the arguments name: `kinds`, and `targets`, the (kind, name) of each named object. The
+argument `all`, as in `get all`, stands for a set of common kinds. It is not the same as the flag --all.
 """
 
 from collections.abc import Sequence
@@ -94,8 +94,8 @@ async def list_all(session: Session, kinds: Sequence[Kind], namespace: str) -> F
                 )
             ).items
         except (NotFound, Forbidden) as error:
-            # `all` skips kinds that an older server lacks, and kinds that roles written for Orchestra 0.4.0
-            # do not cover: autoscalers and custom resources.
+            # The argument `all` skips kinds that an older server lacks, and kinds that RBAC roles written for
+            # Orchestra 0.4.0 do not allow: autoscalers and custom resources.
             may_be_unavailable = (
                 isinstance(error, NotFound) or kind is HORIZONTAL_POD_AUTOSCALER or not kind.is_built_in
             )

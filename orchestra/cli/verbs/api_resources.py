@@ -1,11 +1,11 @@
 """Implements `orchestra api-resources` and `orchestra api-versions`, which work like kubectl's.
 
-The built-in kinds come from the command line's own tables. Only the kinds of CustomResourceDefinitions
+The built-in kinds are defined in the command line's own code. Only the kinds of CustomResourceDefinitions
 ("custom kinds") are fetched from a master (a control plane server).
 
 A `Session` is one run of a command, with its parsed flags, its output streams and its API client. A `Kind`
 describes a type of object, and a `Resource` one API version in which a kind is served. Both have the
-attributes that the table shows.
+attributes that `api-resources` prints.
 """
 
 from collections.abc import Sequence

@@ -114,10 +114,10 @@ def _missing_request_warning(target: ApiObject, spec: v2.HorizontalPodAutoscaler
 
 async def _autoscale(session: Session) -> int:
     spec = _spec_from_flags(session)
-    # This knows the mode of --dry-run, and prints the results. `finish` prints the objects for --output.
+    # A ChangePrinter reads --dry-run and prints the results. Its `finish` prints the objects for --output.
     changes = ChangePrinter(session)
     # Fetches the objects that the command line names, which may be custom objects. The errors for those that
-    # cannot be fetched are kept in `failures`, and raised at the end.
+    # cannot be fetched are kept in `found.failures`, and raised at the end.
     found = await find(session, custom=True)
     if not found.objects and not found.failures:
         raise OrchestraError("no objects passed to autoscale")

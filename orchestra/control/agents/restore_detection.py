@@ -4,7 +4,7 @@ A restored store gets a new cluster id. Each new leader (the master that runs th
 `last_restore_ns`, which compares the current cluster id with the id recorded under a key in the store. If
 they differ, it marks all pods as not ready until their nodes report them again. Agents (the node daemons)
 that connect shortly afterwards are notified of the restore. For a short time, they then keep the endpoints
-and pods that they had before it, so that the outdated store does not interrupt Services.
+and pods that they had before the restore, so that the outdated store does not interrupt Services.
 """
 
 import asyncio
@@ -83,7 +83,8 @@ async def last_restore_ns(
             await _mark_pods_not_ready(objects, informers)
         restored_ns = objects.clock.wall_ns()
     put = Put(_KEY, f"{cluster} {restored_ns or ''}".encode())
-    # A full store must not keep agents from being served. The next leader then repeats all of this.
+    # A full store must not keep agents from being served. The next leader then finds the same id missing or
+    # outdated, and repeats the steps above.
     with contextlib.suppress(NoSpace):
         if not (await objects.store.txn(Txn(guards, [put]))).succeeded:
             raise StoreUnavailable("another master leads")

@@ -57,7 +57,8 @@ async def hibernate_when_idle(
 
     def is_idle() -> bool:
         has_route = haproxy.awaits_route and any(file.exists() for file in _route_files(cluster))
-        # Steady: all processes run, and none was restarted recently. Busy: it looks for or downloads HAProxy.
+        # The cluster is steady if all its processes run, and none was restarted recently. `haproxy` is busy
+        # while it looks for or downloads HAProxy.
         return cluster.is_steady and not haproxy.is_busy and not has_route and not stop.is_set()
 
     while True:
@@ -87,7 +88,7 @@ async def hibernate_when_idle(
 
 def _route_files(cluster: ResumableCluster) -> list[Path]:
     """Returns the files in which the agents store their routes. Each exists only while there are routes."""
-    # Each agent's data directory is named after it, and "kept" is its folder for state from the masters.
+    # An agent's data directory has the agent's name, and "kept" is its folder for state from the masters.
     return [cluster.data_dir / name / "kept" / "proxy" for name in cluster.agents]
 
 

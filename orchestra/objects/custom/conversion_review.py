@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 _GROUP: Final = "apiextensions.k8s.io"
 _VERSIONS: Final = ("v1", "v1beta1")
-# The most JSON objects and lists in a response. Once parsed, an empty one takes about twenty times its bytes.
+# The most JSON objects and lists in a response. Parsed, an empty one takes about twenty times as much memory.
 _CONTAINERS_MAX: Final = 2 * DOCUMENT_VALUES_MAX
 # The most characters of a webhook's error message that are passed on.
 _MESSAGE_LENGTH_MAX: Final = 2048
@@ -133,7 +133,8 @@ class ConversionReview:
         converted.apiVersion = self._desired_api_version
         # The stored message keeps the content as JSON text in a bytes field.
         converted.content = encoded_content(document)
-        # `schemaHash` identifies the schema that has pruned and defaulted the content, and none has yet.
+        # `schemaHash` identifies the schema by which the content was pruned and defaulted. The new content
+        # has been neither.
         converted.ClearField("schemaHash")
         return converted
 

@@ -3,12 +3,12 @@
 Orchestra's nodes can mount only a few of these types. The others are checked too, so that Orchestra accepts
 and rejects the same manifests as Kubernetes. Source: Kubernetes' validateVolumeSource.
 
-A *lenient* error is for a value that Orchestra 0.4.0 accepted. It rejects a write through the REST API. A
-write through Orchestra's own gRPC API, or from inside the control plane, succeeds with a warning.
+A *lenient* error is for a value that Orchestra 0.4.0 accepted. Such an error fails a write through the REST
+API, but a write through Orchestra's own gRPC API, or from inside the control plane, succeeds with a warning.
 `errors.with_kubernetes_path` is for an error that Kubernetes reports at another field path. REST clients get
-that path, and Orchestra's command line uses ours to show the line in a manifest.
+that path, and Orchestra's command line uses the field's real path to show the line in a manifest.
 
-`errors.check` applies a function that returns the problem with a text, or None. Among those functions,
+`errors.check` passes a string to a function that returns an error message or None. Among those functions,
 `names.no_backsteps` rejects a path with a `..` component, and `names.local_path` also an absolute path.
 """
 
@@ -74,8 +74,9 @@ def validate_source(
 ) -> str:
     """Checks that exactly one volume type is set, and checks its fields. Returns the type's name, or "".
 
-    `ran_in_0_4` says that Orchestra 0.4.0 could use the pod or PersistentVolume although this source is
-    invalid. Errors that 0.4.0 did not report are then lenient.
+    `ran_in_0_4` says that Orchestra 0.4.0 could use the pod or PersistentVolume even if this source is
+    invalid. That holds for a PersistentVolume, and for a pod's volume that no container mounts. Errors that
+    0.4.0 did not report are then lenient.
     """
     sources = [(field.name, source) for field, source in volume_source.ListFields()]
     if not sources:

@@ -18,8 +18,8 @@ from orchestra.pb import autoscaling as v1
 from orchestra.pb import autoscaling_v2 as v2
 
 _Json: TypeAlias = dict[str, Any]
-# For each metric source: the fields in the annotation, each with its path in v2. A path that ends with `!` is
-# written even if it is unset, as "0".
+# For each metric source: the fields in the annotation, each with its path in v2. If the path ends with `!`,
+# the annotation has the field even if it is unset in v2, with the value "0".
 _FieldPaths: TypeAlias = Mapping[str, Mapping[str, str]]
 
 _RESOURCE_TARGET_PATHS: Final = {
@@ -78,8 +78,8 @@ _STATUS_PATHS: Final[_FieldPaths] = {
 }
 # The fields of the scaling rules for one direction of `spec.behavior`.
 _RULES: Final = ("stabilizationWindowSeconds", "selectPolicy", "policies", "tolerance")
-# The keys of the annotations for other metrics, current metrics, conditions and behavior. They are the first
-# four of the annotations in which v1 carries v2's fields, none of which is ever stored.
+# The keys of the annotations for other metrics, current metrics, conditions and behavior. The rest of
+# ROUND_TRIP_ANNOTATIONS are for tolerances, and are ignored. `to_stored` removes all of these annotations.
 _METRICS, _CURRENT, _CONDITIONS, _BEHAVIOR = ROUND_TRIP_ANNOTATIONS[:4]
 _SAME_IN_STATUS: Final = ("observedGeneration", "lastScaleTime", "currentReplicas", "desiredReplicas")
 

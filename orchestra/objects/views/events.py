@@ -37,9 +37,10 @@ _CHANGEABLE: Final = ("metadata", "series")
 class EventsView(View[core.Event, events.Event]):
     """Converts and validates Events for events.k8s.io/v1.
 
-    That API requires an eventTime, which legacy events (written through the core group) lack. Kubernetes
-    serves null, and its Python client then rejects the whole list. So a legacy event is served with the time
-    of its first occurrence as its eventTime, and that value is dropped again when the event is written back.
+    That API requires an eventTime, which events written through the core group usually lack. Kubernetes
+    serves it as null, and its Python client then rejects the whole list. So such an event, if `_is_legacy`,
+    is served with the time of its first occurrence as its eventTime. That value is dropped again when the
+    event is written back.
     """
 
     # The view's protobuf message, and the descriptions of its fields for `explain` and OpenAPI.

@@ -14,16 +14,17 @@ from orchestra.store.mvcc.model import AlarmType
 
 # One compaction frees at most about this many events, which takes a few milliseconds.
 _STEP_EVENTS = 2000
-# Compactions are this many times as large while the history grows faster than they shrink it.
+# Compactions are this many times as large while the history is far above one of its limits.
 _CATCH_UP_FACTOR = 8
 
 
 @dataclass(frozen=True, slots=True)
 class Retention:
-    """How much history to keep: at least `revisions`, unless their values exceed `value_bytes`.
+    """How much history to keep: at least `revisions`, unless the values written in them exceed `value_bytes`.
 
-    A store with more than `baseline_keys` keys has more writers, and its lists take longer. Both limits then
-    grow in proportion to the number of keys, by at most the factors `revisions_growth` and `bytes_growth`.
+    A store with more than `baseline_keys` keys has more writers, and listing its keys takes longer. Both
+    limits then grow in proportion to the number of keys, by at most the factors `revisions_growth` and
+    `bytes_growth`.
     """
 
     revisions: int = 10_000
@@ -36,9 +37,9 @@ class Retention:
 def plan_compaction(machine: KvStateMachine, retention: Retention) -> Compact | None:
     """Returns the compaction that is due, if any.
 
-    One is due when the history exceeds the limit on revisions by a tenth, and then shrinks it to the limit.
-    One is also due above the limit on bytes, and then shrinks the history to half of that limit. A single
-    compaction frees only a bounded number of events.
+    One is due when the history exceeds the limit on revisions by a tenth or by `_STEP_EVENTS`, whichever is
+    less, and then shrinks it to the limit. One is also due above the limit on bytes, and then shrinks the
+    history to half of that limit. Either stops short of its goal after a bounded number of events.
     """
     if machine.alarms and machine.alarms.raised(AlarmType.CORRUPT):
         # The state machine refuses compactions during this alarm.

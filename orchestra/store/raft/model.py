@@ -302,7 +302,8 @@ class Ready:
     entries: Sequence[Entry] = ()
     # Whether the write needs a sync. False if at most the commit index has changed.
     must_sync: bool = False
-    # Chunks of a snapshot from the leader, to be written in order. Sequence number 0 begins a new snapshot.
+    # Chunks of a snapshot from the leader, to be written in order. One with `sequence` 0 begins a new
+    # snapshot.
     chunks: Sequence[SnapshotChunk] = ()
     # Set if `chunks` completes the snapshot. Replace the state machine and the stored log with it.
     install: SnapshotMark | None = None

@@ -5,7 +5,7 @@ copy of all Services and EndpointSlices, in which a Service's key is (namespace,
 of a DNS name's labels, and a *packed* IP address is its 4 or 16 bytes.
 
 Each answer comes with its *dependency*, by which the caller invalidates cached replies: a Service's key, a
-namespace, a packed IP address, or None for an answer that never changes.
+namespace, a packed IP address, or None for an answer that no change of a Service affects.
 
 Source: Kubernetes DNS-Based Service Discovery (kubernetes/dns, docs/specification.md); RFC 2308.
 """
@@ -55,7 +55,8 @@ class Zone:
     def __init__(self, catalog: ServiceCatalog, network: wire.ClusterNetwork, own_address: str) -> None:
         self._catalog = catalog
         # Its `hosts_of` returns a Service's ready endpoints by host name. Its `owners` returns the (Service,
-        # host name) pairs that have an address, and its `service_changed` the addresses that are affected.
+        # host name) pairs that have a given address, and its `service_changed` the addresses whose owners may
+        # have changed.
         self._hosts = HostIndex(catalog)
         self._domain = parse_name(network.domain or DEFAULT_DOMAIN)
         self._ranges = [
@@ -67,15 +68,16 @@ class Zone:
         self._soa = SOA(_NAME_SERVER + self._domain, (b"hostmaster", *self._domain), times)
 
     def service_changed(self, key: ServiceKey) -> list[Dependency]:
-        """Updates the indexes for a changed Service, and returns the dependencies that are now invalid."""
+        """Updates the HostIndex for a changed Service, and returns the dependencies that are now invalid."""
         namespace = key[0]
         return [key, namespace, *self._hosts.service_changed(key)]
 
     def answer(self, name: Name, type_: int, max_records: int) -> tuple[DnsAnswer | None, Dependency]:
         """Returns the answer to a question, and its dependency.
 
-        The answer is None for a name outside the cluster. It has no more than `max_records` records, which
-        are chosen and ordered at random to spread clients over the endpoints.
+        The answer is None for a name outside the cluster. Its answer section has at most `max_records`
+        address, SRV or PTR records. Address and SRV records are chosen and ordered at random, to spread
+        clients over the endpoints.
         """
         dependency: Dependency
         if name == _ISSUER:

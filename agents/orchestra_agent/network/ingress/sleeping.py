@@ -5,7 +5,7 @@ controllers to scale the workload up. `request_holder.py` holds the requests mea
 which that master decides to scale down, come from HAProxy's request counters.
 
 A route sends HTTP requests to a `ServicePort`, which is a Service's namespace, name and port number.
-`manager.py` imports this module with the first route to a Service that can sleep.
+`manager.py` imports this module only once there is a route to a Service that can sleep.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 log = get_logger("agent.proxy")
 
 # HAProxy does not announce the end of a request, so its counters are polled while any Service in `_watched`
-# is awake. The pause is one second, or 100 times the CPU time of a reading if that is longer.
+# is awake. The pause is one second, or 100 times the CPU time of the last poll if that is longer.
 _PAUSE_S = 1.0
 _PAUSE_FACTOR = 100
 _PAUSE_S_MAX = 30.0
@@ -40,8 +40,8 @@ class SleepingRoutes:
     """Implements scale to zero for the HAProxy whose files are in `folder`.
 
     `waker` sends the master the requests to wake a Service, and the idle times. `catalog` is the node's copy
-    of all Services and EndpointSlices. `counters` reads that HAProxy's request counters. `changed` is called
-    to request a new `extend_config`.
+    of all Services and EndpointSlices. `counters` reads that HAProxy's request counters. `changed` asks the
+    owner of this object to call `extend_config` again.
     """
 
     def __init__(
@@ -65,13 +65,13 @@ class SleepingRoutes:
         self._last_use = LastUseTracker()
         self._reading = asyncio.Lock()
         self._reader: asyncio.Task[None] | None = None
-        # The waker reports the shortest idle time that any such source returns.
+        # The waker has several sources of idle times, and reports the shortest time for each Service.
         waker.add_source(self.idle_ms)
 
     def extend_config(
         self, desired: DesiredConfig, sleepable: Mapping[ServicePort, ServiceKey]
     ) -> DesiredConfig:
-        """Returns the configuration for HAProxy. `sleepable` maps each port that can sleep to its Service."""
+        """Returns HAProxy's configuration. `sleepable` has the routed ports of Services that can sleep."""
         catalog = self._catalog
         self._watched = {
             port: key
@@ -127,8 +127,8 @@ class SleepingRoutes:
                 log.debug("cannot read the proxy's counters", why=error)
                 return False
             if counters is not None:
-                # After a reload, old HAProxy workers finish their open requests. These are known only by
-                # their endpoints, so the Services' endpoints are needed to attribute them.
+                # After a reload, old HAProxy workers finish their open requests. For these requests only the
+                # endpoint is known, so the Services' endpoints are needed to tell the Service of each.
                 keys = set(self._watched.values()) if counters.old_worker_endpoints else set()
                 endpoints = {"/".join(key): self._endpoints(key) for key in keys}
                 self._last_use.record(counters, _with_service_names(self._watched), endpoints, self._now())

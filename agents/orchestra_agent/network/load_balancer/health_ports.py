@@ -30,7 +30,10 @@ _RETRY_S: Final = 30.0
 
 
 class HealthPorts:
-    """The sockets of the health port and the status port. If the health port is 0, neither is opened."""
+    """The sockets of the health port (`port`) and the status port. If `port` is 0, neither is opened.
+
+    `health` returns whether and how the node forwards the traffic of Services, which the pages report.
+    """
 
     def __init__(self, port: int, health: Callable[[], ServiceHealth]) -> None:
         self._port = port

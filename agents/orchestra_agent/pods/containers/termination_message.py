@@ -1,7 +1,7 @@
 """A container's termination message: a file that the container can write, and that is read when it exits.
 
-`container_spec.py` creates the file for each run (each start of a container), and `runner.py` reads it. It is
-in the `PodDirectory`, the folder in which the node keeps a pod's files.
+`container_spec.py` creates the file for each run (each start of a container), and `runner.py` reads it. The
+file is in the `PodDirectory`, the folder in which the node keeps a pod's files.
 
 If containers get Linux namespaces, the file is mounted at terminationMessagePath. On a node that runs
 containers as plain processes, nothing can be mounted. The environment variable TERMINATION_LOG has the file's

@@ -33,9 +33,10 @@ class SpikeDetector:
     def __init__(self, floor: int) -> None:
         self._floor = floor
         self._samples: deque[int] = deque(maxlen=HISTORY_SAMPLES)
-        # The value that samples must exceed, derived from the last report. Without a report, nothing does.
+        # The value that samples must exceed, derived from the last report. It is infinite before any report.
         self._threshold = float("inf")
-        # An upper bound of how many of the newest samples exceed `_threshold`. It saves scanning the history.
+        # How many of the newest samples in a row exceed `_threshold`. The history is scanned only once this
+        # reaches the shortest span. `record_reported` sets it to that span instead of counting again.
         self._streak = 0
 
     def record_reported(self, value: int) -> None:

@@ -4,8 +4,9 @@ The leader is the master that runs the controllers. Its *feeds*, which follow th
 push into the outbox, and `hub.AgentHub` writes `Outbox.outgoing()` to the agent's gRPC stream. Terms:
 
 - An *update* is a new, changed or removed object. It is encoded as an `Order`, an entry of the protobuf
-  message `Orders` (`agent_v1.proto`). Updates are sent in *batches*, which have sequence numbers that the
-  agent acknowledges. The first batch of a session is the *initial snapshot* of all that the node needs.
+  message `Orders` (`agent_v1.proto`). Updates are sent in *batches* of one or more such messages, each with a
+  sequence number that the agent acknowledges. The first batch of a session is the *initial snapshot* of all
+  that the node needs.
 - *Shared* objects, such as Services, go to all agents. They are not queued here: the outbox keeps only the
   agent's *position* in `shared_table.SharedTable`, and fetches the *chunks* of changes since that position.
 - A *round* *seals* the latest changes of shared objects into a chunk, and wakes every outbox (`rounds.py`).
@@ -107,7 +108,7 @@ class Outbox:
         self._updates: dict[Hashable, bytes] = {}
         self._priority_updates: dict[Hashable, bytes] = {}
         self._messages: deque[agent.MasterMessage] = deque()
-        # The state of the shared objects that the agent has been sent. It is None before the initial
+        # The position up to which the agent has been sent the shared objects. It is None before the initial
         # snapshot.
         self._position: TablePosition | None = None
         # The namespaces of the queued pods, as an ordered set.
@@ -119,11 +120,12 @@ class Outbox:
         self._wake = asyncio.Event()
         # The last sequence number that was sent.
         self._sequence = 0
-        # For each batch that the agent has yet to acknowledge: its last sequence number, its drain version,
-        # and the futures that wait for it. The drain version counts the removals of endpoints that the batch
-        # includes. A deleted pod is stopped only once all agents have applied its removal.
+        # For each batch that the agent has yet to acknowledge: its last sequence number, the drain version of
+        # its position, and the futures that wait for it. The drain version is a number that rises whenever a
+        # pod leaves a Service's ready endpoints. A deleted pod stops only once all agents have applied that.
         self._unacknowledged: deque[tuple[int, int, list[asyncio.Future[None]]]] = deque()
-        # The futures of applied() that belong to no batch yet, as (number of the position needed, future).
+        # The futures of applied() that belong to no batch yet, each with the `number` of the position that
+        # the agent must reach. That number counts the seals.
         self._waiters: list[tuple[int, asyncio.Future[None]]] = []
         # Whether the agent was asked to acknowledge the last batch.
         self._is_ack_requested = False
@@ -168,7 +170,7 @@ class Outbox:
         self.push(key, update)
 
     def expect_pods(self, namespaces: Iterable[str]) -> None:
-        """Sends these namespaces' changed Services, and image tags, before the initial snapshot's pods."""
+        """Has the next batch send the previews for these namespaces before the initial snapshot's pods."""
         self._namespaces.update(dict.fromkeys(namespaces))
 
     def push_all(self, entries: Mapping[Hashable, bytes]) -> None:
@@ -214,7 +216,7 @@ class Outbox:
         self._rounds.wake(self._wake)
 
     def close(self, reason: ApiError | None) -> None:
-        """Ends the call, with an error if a reason is given. Only the first call counts."""
+        """Ends the agent's gRPC call, with an error if a reason is given. Closing again does nothing."""
         if not self._closed:
             self._closed = True
             self._reason = reason
@@ -351,7 +353,7 @@ class Outbox:
         return previews
 
     def _expect_acknowledgement(self, version: int, waiters: list[asyncio.Future[None]]) -> None:
-        """Records the version and the waiters that the newest sequence number's acknowledgement settles."""
+        """Records the drain version and the waiters for the acknowledgement of the last sequence number."""
         self._is_ack_requested = True
         if waiters:
             self._waiters = [each for each in self._waiters if each[1] not in waiters]

@@ -145,7 +145,7 @@ class AdapterPoller:
         elif metric.type == "Object":
             described = source.describedObject
             group = group_of(described)
-            # An autoscaler may only read the metrics of its own namespace, whichever one it names.
+            # For a Namespace, `described.name` is ignored: an autoscaler may only read its own namespace.
             if (group, described.kind) == ("", "Namespace"):
                 object_path = ("metrics",)
             else:

@@ -1,8 +1,8 @@
 """Maintains the Service `kubernetes` in the namespace `default`, through which pods reach the API.
 
-Its Endpoints list the running masters, as kube-apiserver's endpoint reconciler does. `KUBERNETES_SERVICE_KEY`
-is the namespace and the name of this Service. `KUBERNETES` is the name of both this Service and the default
-ServiceCIDR.
+Its Endpoints list the running masters (control plane servers), as with kube-apiserver's endpoint reconciler.
+`KUBERNETES_SERVICE_KEY` is the namespace and the name of this Service. `KUBERNETES` is the name of both this
+Service and the default ServiceCIDR.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -104,7 +104,8 @@ class KubernetesServiceReconciler:
             # A user created this Service, since Orchestra 0.3.0 did not reserve the name. Leave it unchanged.
             return DONE
         elif service.spec.clusterIP != address:
-            # The Service range has changed. A cluster IP is immutable, so the next reconcile recreates it.
+            # The Service range has changed, but a cluster IP is immutable. The next reconcile creates the
+            # Service again.
             await self._writes.delete(key, service)
         wanted = core.Endpoints(
             metadata=_metadata() if existing_endpoints is None else existing_endpoints.metadata,

@@ -92,7 +92,7 @@ class NodeView:
         return self._filtered_fields() != before
 
     def _filtered_fields(self) -> tuple[object, ...]:
-        """Returns the fields of the Node object that filters read."""
+        """Returns the attributes that come from the Node object and that filters read."""
         network = self.has_pod_network, self.why_no_policies
         return (
             self.labels,
@@ -125,7 +125,7 @@ class NodeView:
 
     @property
     def free_percent(self) -> int:
-        """The mean of the percentages of cpu and of memory that no pod requests, from 0 to 100."""
+        """The mean of the free percentages of cpu and of memory, from 0 to 100, by the sums for scoring."""
         cpu = self.allocatable.get("cpu") or 1
         memory = self.allocatable.get("memory") or 1
         free_cpu = max(0, cpu - self.scored_cpu_millis)
@@ -135,10 +135,11 @@ class NodeView:
 
 @dataclass(slots=True)
 class _Partition:
-    """One cached result of `NumberedNodes.partition`. The type of a class depends on the caller."""
+    """One cached result of `NumberedNodes.partition`."""
 
+    # The nodes of each class, by the value that `class_of` returns for them.
     classes: dict[Any, NodeSet]
-    # The class of each node, by the node's number.
+    # What `class_of` has returned for each node, by the node's number.
     values: list[Any]
     # The position in the log of node changes up to which the partition has caught up.
     position: int
@@ -195,7 +196,7 @@ class NumberedNodes:
         self._changes.record(node.number)
 
     def _toggle_images(self, node: NodeView, images: Iterable[tuple[str, int]]) -> None:
-        """Adds the node to the index for each (name, size), or removes it if it is there already."""
+        """Adds the node to `self.images` for each (name, size), or removes it if it is there already."""
         for name, size in images:
             toggle_nodes(self.images.setdefault(name, {}), size, node.bit)
             if not self.images[name]:
@@ -207,11 +208,11 @@ class NumberedNodes:
         return node
 
     def partition(self, key: Hashable, class_of: Callable[[NodeView], K]) -> dict[K, NodeSet]:
-        """Groups all nodes by their result of `class_of`. The caller must not change the result.
+        """Groups all nodes by their result of `class_of`. The caller must not change the returned dict.
 
-        The result is cached under `key`, so `class_of` is called once for each node, and later only for nodes
-        that have changed. It must not depend on a node's pods or images, and `key` must include everything
-        that it depends on besides the node.
+        The dict is cached under `key`, so `class_of` is called once for each node, and later only for nodes
+        that have changed. `class_of` must not depend on a node's pods or images, and `key` must include
+        everything that it depends on besides the node.
 
         Raises: DecisionPaused if the work budget runs out. The next call continues the work.
         """
@@ -241,7 +242,7 @@ class NumberedNodes:
             if (node := self.by_number[number]) is not None:
                 value = values[number] = class_of(node)
                 classes[value] = classes.get(value, 0) | node.bit
-                # The unit is about a microsecond.
+                # The budget counts in units of about a microsecond.
                 self.work_budget.spend(5)
         return classes
 

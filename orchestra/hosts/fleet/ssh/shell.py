@@ -63,8 +63,8 @@ _LOGINS_MAX = 8
 _PASSWORD_TRIES = 3
 # A script's standard input is sent in chunks of this size.
 _CHUNK_BYTES = 256 << 10
-# The longest temporary folder that can hold the control sockets. The path of a Unix socket is limited to
-# about 100 bytes, and ssh appends 17 bytes to the path that it is given.
+# The longest path of a temporary folder that can hold the control sockets. The path of a Unix socket is
+# limited to about 100 bytes, and ssh appends 17 bytes to the path that it is given.
 _FOLDER_LENGTH_MAX = 50
 
 
@@ -206,9 +206,9 @@ class RemoteShell:
     ) -> ScriptResult:
         """Runs `sh -c script` on the host, with `args` as $1 and so on. It never retries the script.
 
-        Secrets belong in `stdin`, because ps shows arguments. `seconds` counts from the script's start, and a
-        script that takes longer gets the exit code TIMED_OUT. A process that the script leaves running must
-        not keep its output open.
+        Secrets belong in `stdin`, because ps shows arguments. The timeout `seconds` counts from the script's
+        start, and a script that takes longer gets the exit code TIMED_OUT. A process that the script leaves
+        running must not keep the script's output open.
 
         Raises: Unreachable; CommandFailed, with `check`.
         """

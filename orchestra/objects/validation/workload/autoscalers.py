@@ -139,8 +139,8 @@ def _validate_metric_target(errors: FieldErrors, target: v2.MetricTarget, path: 
         if target.HasField(field):
             text = getattr(target, field).string
             amount = errors.quantity(f"{path}.{field}", text)
-            # `errors.quantity` has reported a malformed or negative value. `nanos` is the value in
-            # billionths.
+            # For a malformed or negative value, `errors.quantity` reports an error and returns None. `nanos`
+            # is the value in billionths.
             if amount is not None and not amount.nanos:
                 errors.invalid(f"{path}.{field}", text, "must be positive")
     if target.HasField("averageUtilization") and target.averageUtilization < 1:

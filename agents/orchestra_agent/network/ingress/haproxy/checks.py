@@ -37,7 +37,8 @@ class ConfigChecker:
     def __init__(self, folder: Path, program: Sequence[str], version: Version) -> None:
         self._scratch = folder / "check"
         # The working directory of the check, with a symbolic link to each file in `_scratch`. HAProxy calls
-        # getcwd(3), which would fail in `_scratch` if that is a pod's volume in another mount namespace.
+        # getcwd(3), which would fail in `_scratch` if that is in another mount namespace. It can be,
+        # because `folder` is a link to a volume of the pod that runs HAProxy.
         self._links = folder.with_name(f"{folder.name}-check")
         self._program = program
         # Each checked configuration begins with the real sections `global` and `defaults`, and a frontend.
@@ -76,7 +77,10 @@ class ConfigChecker:
             (self._links / file.name).symlink_to(file)
 
     async def _find_rejected(self, sections: Mapping[str, str]) -> dict[str, str]:
-        """Returns the rejected sections. It uses the line numbers in HAProxy's alerts, or else bisects."""
+        """Returns the reason for each rejected section, by its key: a snippet or a certificate's digest.
+
+        It finds the sections by the line numbers in HAProxy's alerts, or else bisects.
+        """
         rejected: dict[str, str] = {}
         while (output := await self._run_check(sections)) is not None:
             # The key of the section to which each line belongs. Line numbers start at 1.

@@ -64,9 +64,9 @@ class RouteRules:
         self.rules: list[RankedRule] = []
         # The size of the encoded rules, in bytes. HOST_BYTES_MAX is the limit for all rules of a host name.
         self.size = 0
-        # The condition ResolvedRefs. It is true until it reports the first reference that cannot be used.
+        # The route's condition ResolvedRefs: true, or else false for the first reference that cannot be used.
         self.resolved = RESOLVED
-        # For each rule that is not served, its field path and the reason.
+        # For each rule that is invalid or unsupported, and therefore answers 500: its field path and why.
         self.dropped: list[str] = []
         rule_specs = route.spec.get("rules", ())
         for index, rule in enumerate(rule_specs):
@@ -99,10 +99,11 @@ class RouteRules:
     def _add_rules(
         self, matches: Iterable[routes.Rule], action: routes.Rule, widens: str | None = None
     ) -> None:
-        """Adds a rule with the same action for each match.
+        """Adds a proxy rule with the same action for each match.
 
-        widens: if the matches are wider replacements of an invalid pattern, the original path. Its length
-            decides the precedence among patterns that begin with the same text.
+        widens: the path as the route gives it, if the route's rule has an invalid pattern, which `_match` has
+            replaced with a wider one. Its length decides the precedence among path patterns that begin with
+            the same text.
         """
         # `source` names the route that the rule comes from, as KIND/NAMESPACE/NAME.
         action.source = str(self._ref)
@@ -187,7 +188,7 @@ class RouteRules:
             raise RouteTooLarge(f"Its patterns compile to more than {INSTRUCTIONS_MAX} instructions")
 
     def _action(self, spec: Json, has_prefix: bool) -> routes.Rule:
-        """Returns a rule without its matches. Raises: _Unsupported, UnresolvedReference.
+        """Returns a proxy rule with only the action of `spec`. Raises: _Unsupported, UnresolvedReference.
 
         has_prefix: whether all matches of the rule are path prefixes.
         """

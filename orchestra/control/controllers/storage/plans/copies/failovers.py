@@ -3,8 +3,8 @@
 `planner` calls these pure functions. A node is *lost* while its agent is disconnected. A failover discards
 the writes since the last replication, so it happens only if all of these hold:
 
-- The node has crashed, or a *last copy* was made after the pods had stopped gracefully. While that copy is
-  still `OWED`, there is no failover. The state `WHOLE` means that the replica has all the data.
+- The node has crashed, or the pods stopped gracefully and the replica was updated afterwards. While that
+  update is due, the replica's state is `OWED`, and there is no failover. `WHOLE` means that it has all data.
 - A pod is waiting for the volume.
 - The pod can run on the new node with all its claims. So the volume's whole *colocation group*, which is all
   volumes that share pods with it, goes to one node.
@@ -42,7 +42,7 @@ from orchestra.objects.volumes.copies import COPY_FOLDER, Cleanup, Copies, Task
 from orchestra.objects.volumes.failover_readiness import OWED, WHOLE, claim_of
 from orchestra.pb.copies_v1_pb2 import CopyResult
 
-# The job name under which the failures of copying a replica to another node are counted.
+# The key under which `VolumeObserved.failures` counts the failures of copying a replica to another node.
 _JOB: Final = "relocation"
 
 
@@ -55,7 +55,8 @@ def plan(observed: VolumeObserved) -> CopyStep:
     if not node:
         return Wait()
     members = _members_on_same_node(observed)
-    # A lost node counts as dead only after a delay, by which time its lease has expired.
+    # A lost node counts as dead only after a delay. By then its agent's lease (its time-limited permission to
+    # run pods that must never run twice) has expired, and the agent has stopped those pods.
     dead_ns = max(each.dead_at_ns(lost_ns) for each in members)
     if observed.now_ns < dead_ns:
         return Wait(dead_ns)
@@ -66,7 +67,7 @@ def plan(observed: VolumeObserved) -> CopyStep:
     if any(_replica_node(each) != node for each in members):
         # Wait until the replicas of the other volumes have reached that node too.
         return Wait()
-    # An unfinished task ends in the same write that begins the failover, so that the hold is never lifted.
+    # An unfinished task ends in the same write that begins the failover, so no pod can start in between.
     ended = tasks.give_up(observed, f'node "{observed.node}" is lost') if copies.task else Write(copies)
     when = format_seconds(copies.replica.time)
     # The arguments are the task's id, for which the resourceVersion serves, its type, and the new node.
@@ -186,10 +187,10 @@ def _target(observed: VolumeObserved) -> tuple[str, str]:
 
 
 def _relocate_replica(observed: VolumeObserved, copies: Copies, node: str) -> CopyStep:
-    """Copies the replica to the node on which the pods can run."""
+    """Returns the next step in copying the replica to `node`, on which the pods can run."""
     assert copies.replica is not None
-    # Drop the chores that would remove a copy from the new node. They cannot run until the lost node is back,
-    # and would then remove the new replica.
+    # Drop the chores that would remove COPY_FOLDER from the new node. Each first checks that the volume's own
+    # node has the data, so it would run only once that node is reachable, and then remove the new replica.
     chores = [
         each for each in copies.chores if (each.node, each.remove, each.keep) != (node, [COPY_FOLDER], None)
     ]
