@@ -8,8 +8,9 @@ the budget is spent, `yield_if_due` waits for a later iteration. There are three
 - one for informer caches and the scheduler, because all other work depends on them;
 - one for long responses to API calls, so that they do not queue behind controllers.
 
-A write may cost the caches more time than it costs its writer. So general bulk work almost stops while the
-caches are behind. Otherwise they would fall further behind for as long as the bulk work lasts.
+A write to the cluster's key-value store may cost the caches more time than it costs its writer. So general
+bulk work almost stops while the caches are behind. Otherwise they would fall further behind for as long as
+the bulk work lasts.
 """
 
 import asyncio

@@ -29,7 +29,8 @@ class Command(NamedTuple):
     run: Callable[[Session], Coroutine[Any, Any, int]] | None = None
     commands: tuple["Command", ...] = ()
     # Takes the place of `run` in commands that are called outside an event loop and create their own, such as
-    # the daemons `master` and `agent`, and `up`, which runs a local cluster. They work only on Linux.
+    # the daemons `master` and `agent`, and `up`, which runs a local cluster. On any system other than Linux,
+    # a command with `run_standalone` fails with an error.
     run_standalone: Callable[[Session], int] | None = None
     # Whether the arguments after `--` are a command to run in a container. Otherwise they are ordinary
     # arguments.

@@ -43,7 +43,7 @@ class Invocation:
 
     @property
     def is_short_read(self) -> bool:
-        """Whether `run_blocking` can run the command, because it only reads a few objects and prints them."""
+        """Whether `run_blocking` can run the command: it only reads a few objects, or is a simple `exec`."""
         options = self.session.options
         is_short_read = self.command.is_short_read
         # `options.v` is the verbosity flag -v.
@@ -69,8 +69,8 @@ class Invocation:
     def run_blocking(self) -> int | None:
         """Runs a short read without asyncio, whose import takes longer than the read.
 
-        Returns the exit code, or None if the blocking client is not sufficient and `run` has to repeat the
-        command.
+        Returns the exit code, or None if `run` has to repeat the command. That happens in the cases that only
+        the asyncio client handles, such as a list with several pages, or a server that cannot be reached.
         """
         from orchestra.aio.rpc.blocking import BlockingCallError
         from orchestra.client.blocking import BlockingReader

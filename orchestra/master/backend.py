@@ -1,7 +1,8 @@
 """The interface between a master and its key-value store, with leader election and the list of masters.
 
 A master is a control plane server. The masters elect one of themselves as the leader, which runs the
-controllers for as long as its term lasts.
+controllers during its "term": from the won election until another master may lead. If the masters form a Raft
+group, the leader is the master that leads that group.
 
 `run.py` assembles a master on top of a `StoreBackend`. There are three implementations: `embedded_backend.py`
 (the masters form a Raft group), `etcd_backend.py` (an external etcd), and `processes/linked_backend.py`. The
@@ -45,7 +46,7 @@ class StoreBackend(Protocol):
 
     @property
     def contact(self) -> GroupContact:
-        """Tracks whether this master can reach the other members of its Raft group."""
+        """Tracks whether this master is cut off from its Raft leader. On etcd it never reports a problem."""
         ...
 
     @property
@@ -54,7 +55,7 @@ class StoreBackend(Protocol):
         ...
 
     def cluster_id(self) -> str:
-        """Identifies the store's cluster. A restore from a backup gives it another id."""
+        """Returns the id of the Raft group or the etcd cluster. A restore from a backup changes it."""
         ...
 
     def addresses(self) -> tuple[str, ...]:
@@ -101,7 +102,7 @@ class StoreBackend(Protocol):
         ...
 
     def set_cold(self, cold: bool) -> None:
-        """Sets whether this master's caches are still being filled ("cold").
+        """Sets whether this master's informer caches are still being filled ("cold").
 
         An election prefers masters that are not cold, because they can start leading at once.
         """

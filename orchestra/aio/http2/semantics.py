@@ -68,7 +68,10 @@ def trailer_fields(fields: Sequence[Field]) -> Sequence[Field]:
 
 
 def check_trailers(fields: Sequence[Field], ended: bool) -> None:
-    """Validates a request's trailers, which must end the stream (RFC 9113 §8.1). Raises: StreamFailure."""
+    """Validates a request's trailers, which must end the stream (RFC 9113 §8.1).
+
+    `ended` is whether their HEADERS frame has the flag END_STREAM. Raises: StreamFailure.
+    """
     if not ended:
         raise _malformed("header fields in the middle of a request")
     trailer_fields(fields)
@@ -95,7 +98,7 @@ def _split(fields: Sequence[Field], known: frozenset[bytes]) -> tuple[dict[bytes
 def _check(name: bytes, value: bytes) -> None:
     """Validates a regular field.
 
-    Leading and trailing spaces are allowed, because gRPC libraries send them.
+    Leading and trailing spaces in the value are allowed, because gRPC libraries send them.
     """
     if not _is_valid_name(name) or _has_forbidden_character(value):
         raise _malformed(f"invalid header field {name!r}")

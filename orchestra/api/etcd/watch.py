@@ -75,7 +75,7 @@ class WatchService:
         self._rng = rng
 
     async def watch(self, _: object, context: Context) -> None:
-        """Serves one stream until the client or the store ends it."""
+        """Serves one stream until the client disconnects, or the store becomes unavailable."""
         # With jitter, so that clients that connected together do not get their notifications together.
         progress_seconds = self._progress_seconds * (1 + self._rng.random() / 10)
         stream = _WatchStream(self._backend, self._headers, self._encoder, context, progress_seconds)
@@ -99,11 +99,13 @@ class _Watch:
     )
 
     # The watch's position in the store's history. `_WatchStream._create` sets it. Its `take` returns the next
-    # batch of events, and its `pending` is true while there may be another.
+    # batch of events, and its `pending` is true while there may be another. A batch has the events of whole
+    # revisions. A client that has received it has all events up to `batch.revision`.
     history: HistoryWatch
 
     def __init__(self, id: int, request: pb.WatchCreateRequest, release: Callable[[], None]) -> None:
-        # Each client may have only so many watches and streams open. This takes the watch off that count.
+        # A user may have only so many watches and other streaming calls open. Calling `release` takes this
+        # watch off that count.
         self.release = release
         self.id = id
         # The encoded field WatchResponse.watch_id. Protobuf omits a field whose value is 0.
@@ -262,8 +264,9 @@ class _WatchStream:
         # such a watch starts at the next revision. `machine` is the store's MVCC state machine.
         if start == NEVER_COMPACTED and not self._store.machine.compact_revision:
             start = 0
-        # Always ask for prev_kv, so that all watches share the store's batches. The encoder omits it for the
-        # watches that do not want it. The store calls `ready` when the watch has a batch to take.
+        # Always ask for prev_kv, so that watches of the same keys get the same batches from the store. The
+        # encoder omits it for the watches that do not want it. The store calls `ready` when the watch has a
+        # batch to take.
         watch.history = self._store.watch(
             key,
             request.range_end,
@@ -326,8 +329,9 @@ class _WatchStream:
     async def _send_events(self, watch: _Watch, revision: int, events: "list[Event]") -> None:
         watch.is_quiet = False
         watch.is_progress_due = False
-        # A chunk has the encoded events for one response, and the revision of the last of them. With
-        # `within_revision`, a chunk may end between two events of one revision.
+        # A chunk has the encoded events for one response, and the revision of the last of them. `is_last`
+        # marks the final chunk of `events`. With `within_revision`, a chunk may end between two events of one
+        # revision.
         for chunk in self._encoder.encode_batch(
             events, watch.prev_kv, within_revision=watch.allows_fragments
         ):

@@ -1,7 +1,7 @@
 """Opens the image registry that is built into the masters (control plane servers).
 
 It also lists and removes that registry's images, for `orchestra image` with --masters. A reference to such an
-image has no host.
+image does not begin with a registry's host name: it is just REPOSITORY:TAG or REPOSITORY@DIGEST.
 
 A `Session` is one run of a command, and its `gather` awaits several requests and returns their results. A
 FormatError means that a digest or an image manifest breaks the OCI specification.
@@ -65,7 +65,8 @@ async def _fetch_tag(registry: RegistryClient, repository: str, tag: str) -> Tag
     """Fetches a tag's digest and size. Returns None if the tag has been removed meanwhile."""
     digest = ""
     sizes = {}
-    # If the tag is a multi-platform index, the loop appends the digests of its manifests.
+    # The manifests to fetch, each by tag or by digest. If the tag names a multi-platform index, the loop
+    # appends the digests of the manifests in it.
     versions = [tag]
     for version in versions:
         try:

@@ -1,7 +1,7 @@
 """Implements `orchestra exec`, which runs a command in a container, like `kubectl exec`.
 
-A command without input and without a terminal runs on a blocking socket (`session.blocking_reader`), because
-importing asyncio would slow down the start. All other commands run on an event loop.
+Without --stdin and --tty, it talks to the server on a blocking socket (`session.blocking_reader`), because
+importing asyncio would slow down the start. With either flag, and on Windows, it uses an event loop.
 """
 
 from orchestra.base.errors import UsageError
@@ -20,6 +20,7 @@ async def _exec(session: Session) -> int:
         raise UsageError("exec [POD] [COMMAND] is not supported: use exec [POD] -- [COMMAND]")
     if not session.arguments:
         raise UsageError("pod, type/name must be specified")
+    # These are the words after `--`.
     if not session.trailing_arguments:
         raise UsageError("you must specify at least one command for the container")
     # For TYPE/NAME, this picks one pod of that workload or Service. The second result is the named object.
@@ -60,7 +61,7 @@ async def _exec_on_event_loop(session: Session, pod: core.Pod, container: str, c
         tty=tty,
         size=terminal_size(stdin_fd),
     )
-    # Copies data in both directions until the command ends.
+    # Copies data in both directions until the command ends. Returns None if no exit code has arrived.
     return await run_exchange(session, exchange, stdin_fd, tty=tty) or 0
 
 
@@ -89,8 +90,8 @@ COMMANDS = (
         orchestra exec -i web-5d4f8-x2x9p -- sh -c 'cat > notes' < notes
         """,
         _exec,
-        # `takes_command` accepts `-- COMMAND`. If the function in `is_short_read` returns True, the command
-        # runs without an event loop, and its session has a `blocking_reader`.
+        # `takes_command` accepts `-- COMMAND`. If the function in `is_short_read` returns True, `_exec` is
+        # run without an event loop, and its session has a `blocking_reader`.
         takes_command=True,
         is_short_read=_can_run_without_event_loop,
     ),

@@ -27,7 +27,8 @@ DELAY_SECONDS: Final = 2.0
 BACKLOG_MAX: Final = 1000
 # At most this many pods get their event after each delay.
 BATCH: Final = 50
-# The reporter sleeps after each slice of nodes, and so uses about a tenth of its process's time as it works.
+# The reporter sleeps each time that it has examined this many nodes. So it uses about a tenth of its
+# process's time as it works.
 _NODES_PER_SLICE: Final = 50
 _PAUSE_SECONDS: Final = 0.02
 
@@ -84,7 +85,8 @@ class NearestNodeReporter:
     async def _describe_nearest(self, shape: PodShape) -> str:
         """Describes why the nearest node rejects the pod. Returns "" if there is no node, or one fits now."""
         cycle = self._cycle()
-        # The event's readers may not be allowed to see nodes or other pods, so no names of pods are passed.
+        # The event's readers may be allowed to see only this pod. With `name_of=None`, the reasons name no
+        # other pod, and no value of a node's label.
         # An empty `space` means that no node is known to lack disk space for the pod's claims.
         examiner = NodeExaminer(cycle, shape, name_of=None, space={})
         # (distance from fitting, node name, rejection reasons)

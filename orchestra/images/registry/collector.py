@@ -1,14 +1,16 @@
 """The garbage collector of the masters' image registry. `service.py` runs it periodically on every master.
 
-A piece is a blob or a manifest: a file on each master's disk, with a record in the cluster's etcd-like store.
-The collector deletes the records of unused pieces, and in a later round the files that have no record.
+A master is a control plane server. A piece is a blob or a manifest: a file on each master's disk, with a
+record in the cluster's etcd-like store. The collector deletes the records of unused pieces, and in a later
+round the files that have no record.
 
 Tags have records too. The keys of all records begin with PREFIX. `key_of(kind, repository, name)` returns a
-record's key or, with fewer arguments, a prefix of keys. A record's `put` returns the write that stores it.
+record's key or, with fewer arguments, a prefix of keys. `kind` is TAGS, MANIFESTS or BLOBS. A record's `put`
+returns the write that stores it.
 
 Three rules keep it from deleting a piece that a push relies on:
 
-- A record is marked as unused a day before it is deleted, and any lookup clears the mark.
+- A record is marked as unused a day before it is deleted, and a client's request for it clears the mark.
 - The collector's write fails if anything was pushed since it read the records.
 - A file without a record is kept for longer than a push takes to write the record.
 """
@@ -112,7 +114,8 @@ async def _used_keys(
             unreadable.add(record.repository)
             continue
         used.update(parts)
-        # A referrer, such as a signature, stays for as long as its subject exists.
+        # A referrer, such as a signature, names another manifest's digest in its OCI field `subject`. It
+        # stays for as long as that manifest exists.
         subject = key_of(MANIFESTS, record.repository, record.subject)
         if subject in found and subject not in parts:
             used.add(record.key)

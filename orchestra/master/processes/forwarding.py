@@ -1,12 +1,13 @@
 """Forwards gRPC calls for the control plane to its process, in a master that runs as several processes.
 
-Such a master starts as one process, the parent, which keeps the store. It later starts one child for the
-control plane (here: the scheduler, the controllers and the connections of the nodes' agents), and further
-children that serve the API.
+A master is a server of the cluster, and an agent is a node's daemon, like the kubelet. A master with several
+processes starts as one, the parent, which keeps the store. It later starts one child for the control plane
+(here: the scheduler, the controllers and the agents' connections), and further children that serve the API.
 
-Agents and other masters normally connect straight to the process with the control plane. Those of an older
-version, and those that connected before the children started, arrive at the parent or at an API child
-instead. `parent.py` and `child.py` install a `ControlPlaneForwarder` in the API server of these processes.
+Agents and other masters normally connect straight to the process with the control plane. Those that run an
+older version of Orchestra, and those that connected before the children started, arrive at the parent or at
+an API child instead. `parent.py` and `child.py` install a `ControlPlaneForwarder` in the API server of these
+processes.
 """
 
 import asyncio
@@ -72,7 +73,7 @@ class ControlPlaneForwarder:
             "timeout": context.time_remaining(),
             "metadata": (*metadata, *impersonation_metadata(user.name, user.groups)),
         }
-        # On the wire, a unary request or response is a stream of one message. So this serves all four kinds.
+        # On the wire, a unary request or response is a stream of one message. So this serves unary calls too.
         call = channel.stream_stream(method.path, _encoded)(**options)
         sending = asyncio.ensure_future(
             _send(request if method.streams_requests else _stream_of_one(request), call)

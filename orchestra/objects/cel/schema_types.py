@@ -5,8 +5,10 @@ admission policies gets that of `object`. Both types and values are lazy. The ty
 only when an expression uses it. A JSON object or list is never copied: it is wrapped in a view, which
 converts each element when it is accessed (`SchemaType.read`).
 
-A type's `kind` is a name such as "int", "list" or "object". Its `params` are its type arguments: the item
-type of a list, or the key and value types of a map. `kind_of` returns the name of a value's CEL type.
+A type's `kind` is a name such as "int", "list" or "object", and has nothing to do with API kinds. "dyn" is
+CEL's dynamic type, which here stands for an int-or-string. A type's `params` are its type arguments: the item
+type of a list, or the key and value types of a map. `kind_of` returns the name of a value's CEL type, which
+is "map" for the view of any JSON object. ABSENT stands for a missing key, because None is CEL's null.
 
 A view's methods `equals` and `plus` implement CEL's `==` and `+`. Their argument `run` is the current
 evaluation, whose budget of CPU time is charged with `charge_work`.
@@ -40,7 +42,7 @@ Json = Mapping[str, Any]
 # Cost estimates assume that a value without a size limit in its schema fills a request of this size.
 REQUEST_BYTES_MAX: Final = 3 * 1024 * 1024
 
-# CEL's keywords. An expression refers to a property with such a name as `__name__`.
+# CEL's keywords. An expression refers to a property with such a name, such as `if`, as `__if__`.
 _RESERVED: Final = frozenset(
     "true false null in as break const continue else for function if import let loop package namespace "  # noqa: SIM905
     "return var void while".split()
@@ -184,6 +186,7 @@ class SchemaType(CelType):
         return room
 
     def read(self, value: Any) -> Any:
+        """Converts a JSON value of this type to the value that expressions see. Raises: EvalError."""
         python_type = type(value)
         if python_type in self._native_types:
             return value
@@ -239,6 +242,7 @@ class _ObjectType(SchemaType):
         return self._property_types.get(key)
 
     def field(self, name: str) -> CelType | None:
+        """The type of a property, by its escaped name in expressions."""
         key = _unescape(name)
         return self.property_type(key) if name in _RESERVED or escape(key) == name else None
 
@@ -276,7 +280,7 @@ class _JsonMap(MapView):
 
 
 class _JsonObject(MapView):
-    """A view of a JSON object with declared properties. `get` skips those that are null or have no type."""
+    """A view of a JSON object with declared properties. To `get`, a null or untyped property is missing."""
 
     __slots__ = ("_type", "json")
 
@@ -320,7 +324,10 @@ class _JsonObject(MapView):
 
 
 class _JsonList(ListView):
-    """A view of a JSON list. With the list type `set` or `map`, `==` ignores the order and `+` merges."""
+    """A view of a JSON list.
+
+    If its `x-kubernetes-list-type` is `set` or `map`, `==` ignores the order and `+` merges.
+    """
 
     __slots__ = ("_items", "_read", "_type")
 

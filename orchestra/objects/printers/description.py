@@ -142,7 +142,7 @@ def oldest_first(events: Iterable[core.Event]) -> list[core.Event]:
 
 
 def _last_seen(event: core.Event) -> tuple[int, int]:
-    """Returns (seconds, nanoseconds) of the first of the Event's timestamps that is set."""
+    """Returns when an Event last occurred, as (seconds, nanoseconds): the first of `times` that is set."""
     times = (
         event.series.lastObservedTime,
         event.lastTimestamp,

@@ -23,7 +23,7 @@ _EXPLANATIONS = {
     "could not find expected ':'": 'a key without ":", or a text that needs quotes',
     "found unexpected end of stream": "the text ends inside a quoted string",
     "did not find expected <document start>": "the indentation does not fit the lines above",
-    # Newer versions of libyaml have a limit of their own.
+    # `tree.py` rejects more than DEPTH_MAX levels. Newer versions of libyaml also limit the depth themselves.
     "exceeded maximum nesting depth": f"nested more than {DEPTH_MAX} levels deep",
 }
 _COMMENT = re.compile(r"\s*(//|/\*)")
@@ -121,7 +121,10 @@ def _explain_escape(line_text: str, column: int) -> str:
 
 
 def _explain_after_end(problem: yaml.MarkedYAMLError, lines: list[str], number: int) -> str:
-    """Returns an error message if text follows the end-of-document marker `...`, or else ""."""
+    """Returns an error message if text follows the end-of-document marker `...`, or else "".
+
+    `number` is the index in `lines` of the line at which the parser has failed.
+    """
     if "document start" not in str(problem.problem):
         return ""
     if not any(_DOCUMENT_END.match(line) for line in lines[: number + 1]):

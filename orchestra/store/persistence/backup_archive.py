@@ -4,8 +4,8 @@ A backup file consists of a snapshot of the key-value store, optionally followed
 ZIP archive, so `unzip -l` lists it. Each item in it is an image's blob or manifest, or one volume's data.
 
 The archive's comment is the last thing in the file. It contains the offset at which the snapshot ends, and a
-CRC-32 of the items' names and comments. An item that could not be read while the backup was taken is still
-listed, with the reason as its comment.
+CRC-32 of the items' names and comments (in ZIP, each entry has a comment too). An item that could not be read
+while the backup was taken is still listed, with the reason as its comment.
 
 All functions here do blocking I/O. A `Disk` is the interface through which the store reads and writes files.
 """
@@ -83,7 +83,8 @@ class AnnexWriter:
 
     def _open_archive(self) -> zipfile.ZipFile:
         if self._archive is None:
-            # Not ZipFile's mode "a": it would mistake a ZIP file among the store's last values for the annex.
+            # Not ZipFile's mode "a": if a value near the end of the snapshot is itself a ZIP file, that mode
+            # would append to it.
             # `close` runs the callbacks in reverse: end the item, set the comment, close the archive, sync.
             file = self._stack.enter_context(self._path.open("r+b"))
             self._stack.callback(os.fsync, file.fileno())

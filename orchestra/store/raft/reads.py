@@ -11,8 +11,12 @@ it is in `to_forward`, and then in `forwarded` until the leader responds. Result
 as `ReadState(id, index)`, where an index of None means that the read has to be requested again. Source:
 Ongaro's Raft thesis, §6.4 (read index) and §6.4.1 (leases).
 
-`state.node` is this member's id, and `frm` is the id of a message's sender. NO_NODE is the id of no member.
-In the leader's queues, it stands in place of the sender for the leader's own reads.
+`state.node` is this member's id, and `frm` is the member id of a message's sender. NO_NODE is the id of no
+member. In the leader's queues, it stands in place of the sender for the leader's own reads.
+
+The `id` of a read is chosen by the caller of `RaftCore.read_index`. A follower forwards all its queued reads
+in one `ReadRequest`, which has a "request id" of its own. The leader treats that request as one read, with
+the request id as its `id`. Time is counted in ticks, and `election_ticks` is the election timeout.
 """
 
 from orchestra.store.raft.model import (
@@ -56,7 +60,7 @@ def request_read(state: RaftState, id: int) -> None:
 
 
 def handle_read_request(state: RaftState, message: ReadRequest) -> None:
-    """Queues a follower's read on the leader, or rejects it with index 0."""
+    """Queues a follower's read on the leader, or rejects it with index 0, which stands for None."""
     reads = state.reads
     if not state.is_leader or len(reads.waiting) >= state.settings.reads_waiting_max:
         state.outbox.append(ReadResponse(state.node, message.frm, state.term, message.id, 0))
@@ -90,7 +94,7 @@ def handle_heartbeat_response(state: RaftState, message: HeartbeatResponse) -> N
 
 
 def _answer(state: RaftState, requests: list[tuple[int, int]], index: int) -> None:
-    """Returns a read index to each request: a follower's id (NO_NODE for the leader) and a request id."""
+    """Returns a read index to each request, which is a sender (NO_NODE for the leader) and an `id`."""
     for frm, id in requests:
         if frm == NO_NODE:
             state.reads.answers.append(ReadState(id, index))
@@ -129,7 +133,8 @@ def flush_reads(state: RaftState) -> None:
 
 def _has_lease(state: RaftState) -> bool:
     # During a leadership transfer (to `transferee`), another member may be elected before the lease ends
-    # (thesis §6.4.1). `check_quorum` is the setting that etcd's Raft calls CheckQuorum.
+    # (thesis §6.4.1). A lease needs `check_quorum` (etcd's CheckQuorum), which makes the followers of a live
+    # leader ignore vote requests.
     settings = state.settings
     return (
         settings.lease_reads

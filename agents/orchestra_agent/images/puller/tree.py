@@ -6,6 +6,7 @@ in those, with system calls that follow no symbolic link, and resolves the links
 containerd, only the links of this layer count: a directory hides a lower layer's link of the same name.
 
 A directory is *implied* if the archive has entries inside it, but no entry for the directory itself.
+"Attributes" are extended attributes (xattrs). The *agent* is the daemon on each machine of the cluster.
 """
 
 import contextlib
@@ -36,11 +37,11 @@ _NODE_FILE_TYPES: Final = {
     tar.CHARACTER_DEVICE: stat.S_IFCHR,
     tar.BLOCK_DEVICE: stat.S_IFBLK,
 }
-# The approximate memory that a path takes in a table, in addition to its own bytes.
+# The approximate memory that a path takes in a dict or set of `LayerTree`, in addition to its own bytes.
 _PATH_OVERHEAD_BYTES: Final = 300
 # The metadata of every implied directory. It is compared by identity.
 _IMPLIED: Final = TarEntry(b"", tar.DIRECTORY, 0o755, 0, 0, 0, 0, b"", {})
-# The errors that are caused by the archive's contents, and not by the node.
+# The errors that are caused by the archive's contents, and not by the machine.
 _BAD_ARCHIVE_ERRNOS: Final = (errno.ENAMETOOLONG, errno.EINVAL, errno.EMLINK, errno.ERANGE, errno.E2BIG)
 
 
@@ -84,7 +85,8 @@ class LayerTree:
     def finish(self) -> dict[str, list[str]]:
         """Sets the directories' times and modes. This comes last, because a mode may forbid writing.
 
-        Returns the implied directories and those that contain whiteouts, for the layer's metadata file.
+        Returns the implied directories and those that contain whiteouts. The caller saves them in a JSON file
+        with the layer, from which `stacks.py` reads them to compute how the image's layers merge.
         """
         for path, entry in reversed(self._directories.items()):
             # An unprivileged agent must still be able to read the directories, because it may later merge the
@@ -205,6 +207,7 @@ class LayerTree:
                 self._make_directory(path)
             # The attributes are set now, so that its children inherit its default ACL, as under containerd.
             self._apply_metadata(absolute_path, entry._replace(mode=entry.mode | 0o700))
+            # `finish` needs only the mode and the times, so the fields of variable size are not kept.
             self._directories[path] = entry._replace(path=b"", target=b"", xattrs=_IMPLIED.xattrs)
         elif entry.kind == tar.SYMLINK:
             if not entry.target or b"\0" in entry.target:

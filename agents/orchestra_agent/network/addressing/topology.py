@@ -16,13 +16,13 @@ class Topology:
     """The address ranges of the cluster and of its nodes, kept up to date from a master's updates."""
 
     def __init__(self) -> None:
-        # The cluster's CIDRs and DNS domain. Empty until a master has sent them, which version 0.3.0 never
-        # does.
+        # The cluster's CIDRs and DNS domain. Empty until a master has sent them. A master that runs Orchestra
+        # 0.3.0 never sends them.
         self.cluster = wire.ClusterNetwork()
         # The address and ranges of each node, by the node's name.
         self.nodes: dict[str, wire.NodeNetwork] = {}
-        # The nodes that are ready and whose agents answer other nodes' connectivity probes (`is_awake`).
-        # `dump` leaves this out, because it would soon be out of date.
+        # The nodes that are ready and whose agents answer other nodes' connectivity probes, as the flag
+        # `NodeNetwork.is_awake` says. `dump` leaves this out, because it would soon be out of date.
         self.ready_nodes: set[str] = set()
         # The updates of a snapshot that is not complete yet; None outside of a snapshot.
         self._snapshot: list[wire.Order] | None = None
@@ -60,7 +60,8 @@ class Topology:
             node = update.object.node_network
             if node.is_awake:
                 self.ready_nodes.add(node.name)
-                # The flag is cleared, so that a change of readiness alone rewrites no routes and no file.
+                # The flag is cleared, so that a change of readiness alone does not count as a change. The
+                # agent would otherwise update its routes, and save the topology to disk again.
                 node.is_awake = False
             else:
                 self.ready_nodes.discard(node.name)
@@ -99,16 +100,17 @@ class Topology:
             node_cidr = ip_network(text, strict=False)
             cluster_cidrs = map(ip_network, self.cluster.pod_cidrs)
             cluster_cidr = next((each for each in cluster_cidrs if node_cidr[0] in each), None)
-            # Three addresses of the CIDR are reserved, for testing the firewall, for the gateway and for the
-            # ingress proxy, and pods need some more.
+            # Three addresses of the CIDR are reserved: one to which the agent sends a test packet through the
+            # node's firewall, one for the gateway, and one for the ingress proxy. Pods need some more.
             if cluster_cidr is None or node_cidr.num_addresses < 8:
                 raise ValueError(
                     f"the node's range {node_cidr} is too small, or no part of the cluster's --pod-cidr"
                 )
             same_family = tuple(each for each in service_cidrs if each.version == node_cidr.version)
             families.append(FamilyRanges(node_cidr, cluster_cidr, same_family))
-        # The address ranges for LoadBalancer Services. The agent announces only such addresses on the
-        # network. Masters up to version 0.5.0 send no pool, and the agent then announces any address.
+        # The address ranges for LoadBalancer Services. The agent announces a Service's address on the local
+        # network (as with ARP) only if it is in these ranges. Masters up to version 0.5.0 send no pool, and
+        # the agent then announces any address.
         pool = self.cluster.load_balancer_pool if self.cluster.HasField("load_balancer_pool") else None
         # `zone` is the node's label topology.kubernetes.io/zone.
         return NetworkLayout(names, node, ip_address(address), tuple(families), assigned.zone, pool)

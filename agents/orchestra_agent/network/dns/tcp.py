@@ -1,6 +1,7 @@
 """The TCP transport of the cluster DNS server. Clients use it for replies that do not fit a datagram.
 
-`server.py` runs the `TcpServer`. `exchange.py` uses the same framing towards upstream resolvers.
+`server.py` runs the `TcpServer` in the agent, the daemon on each node. `exchange.py` uses the same framing
+towards upstream resolvers.
 
 Source: RFC 7766.
 """

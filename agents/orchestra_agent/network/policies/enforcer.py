@@ -3,7 +3,8 @@
 The enforcer is part of the agent, the daemon on each node. `loader.py` creates it, and passes it the pods and
 the updates from the master (a control plane server). The enforcer also repairs the table after another
 program has changed it, ends the connections that a change forbids, and reports dropped packets in Events.
-`table.py` explains the table.
+`table.py` explains the table. The *model* is the agent's in-memory copy of the table's content. A table is
+never rebuilt in place: a new one with a random name is filled beside it, so the kernel may have several.
 
 A *group* is the addresses of the pods that a rule's selector matches, as resolved by the master. A pod's
 *number* is the offset of its address in the node's pod CIDR. The *layout* has the address ranges (`families`)
@@ -47,8 +48,8 @@ _UNUSED_S: Final = 60.0
 # would wear out an SD card.
 _SAVE_GROUPS_S: Final = 30.0
 _READ_DROPS_S: Final = 2.0
-# The search for forbidden connections first waits this long for further changes. Afterwards it pauses for ten
-# times as long as it took, and for at least a second.
+# The search of the conntrack table for forbidden connections first waits this long for further changes.
+# Afterwards it pauses for ten times as long as it took, and for at least a second.
 _SEARCH_WAIT_S = 0.2
 _SEARCH_REST_S = 1.0
 _SEARCH_REST_FACTOR = 10
@@ -88,7 +89,7 @@ class Enforcer:
         # agent's model of it, in which case the next `sync` builds a new table.
         self._installer: TableInstaller | None = None
         # Whether the inherited tables suffice for now, so that `sync` writes nothing. That ends when a master
-        # has sent the policies, a selected pod starts, or the tables are damaged.
+        # has sent the policies, when a pod starts that a policy selects, or when the tables are damaged.
         self._relies_on_inherited = bool(inherited)
         # False from `restore` until a master has sent a snapshot of the policies.
         self._is_current = True
@@ -128,8 +129,8 @@ class Enforcer:
             self._relies_on_inherited = False
             self._is_current = True
             self._has_old_tables = True
-        # Policies are saved at once. If a pod were on disk without them, it would start unprotected after a
-        # reboot.
+        # Policies are saved at once. The agent also saves its pods, and after a reboot, a saved pod whose
+        # policies were not saved would start unprotected.
         if is_snapshot or version != self._catalog.version:
             self._save(self._catalog.dump)
         else:
@@ -137,7 +138,11 @@ class Enforcer:
         self._schedule_update()
 
     def set_pod(self, pod: core.Pod, number: int | None) -> None:
-        """Adds or replaces a pod. Its number is None until it has an address, or 0 if it uses the node's."""
+        """Adds or replaces a pod that has no `hostNetwork`.
+
+        Its number is None until it has an address. It is 0 if the pod was nevertheless started in the node's
+        network namespace, where no policy can be enforced.
+        """
         had_number = self.pods.has_number(pod.metadata.uid)
         affects_table = self.pods.set_pod(pod, number)
         if affects_table and (had_number or number is not None):
@@ -149,7 +154,11 @@ class Enforcer:
             self._schedule_update(may_narrow=False)
 
     def _schedule_update(self, *, may_narrow: bool = True) -> None:
-        """Schedules a `sync`. A pod that starts or has ended has no connections, so `may_narrow` is False."""
+        """Schedules a `sync`.
+
+        `may_narrow` is False for a change that concerns only a pod that is starting or has ended, because
+        that pod has no connections to end.
+        """
         self._has_changes = True
         self._may_narrow |= may_narrow
         self._wake.set()
@@ -255,8 +264,8 @@ class Enforcer:
         return bool(self._catalog) or any(self.pods.all_selected())
 
     def _refusal(self, entry: PodPolicyEntry) -> str:
-        """Returns which limit a pod's policies exceed, or "" if they are installed."""
-        # `model` is the agent's copy of the table's content. Its `refusals` are by the pod's number.
+        """Returns a message if a pod's policies are too large for the table, or else ""."""
+        # The model's `refusals` has those messages by the pod's number.
         return self._installer.model.refusals.get(entry.number or 0, "") if self._installer else ""
 
     def _warn_of_unenforced_pods(self) -> None:
@@ -384,7 +393,7 @@ class Enforcer:
                 current = self._installer
                 if current is None or not current.model.isolates:
                     self._isolates.clear()
-                    # Discard the pending drops, which would otherwise be attributed to a later policy.
+                    # Discard the unreported drops, which would otherwise be attributed to a later policy.
                     aggregator = DropAggregator()
                     continue
                 try:
@@ -403,6 +412,7 @@ class Enforcer:
             # A `drop` identifies one kind of dropped traffic. The aggregator limits how often it is reported.
             for uid, drop, packets in aggregator.due(pods, time.monotonic()):
                 entry, pod_policies = pods[uid]
+                # The names of the policies that restrict the pod's traffic in that direction.
                 if policies := pod_policies.isolating_names(drop.direction):
                     message = drop_message(*drop, policies)
                     # The Event names no container, and its count is the number of packets.

@@ -1,7 +1,7 @@
 """Starts slirp4netns, which connects an ordinary user's (rootless) pod network to the machine's network.
 
 That pod network is in its own network namespace. slirp4netns reads its packets from a tap device, and relays
-them through ordinary sockets of the user. `namespace_holder.py` calls `start`, and restarts the program.
+them through ordinary sockets of the user. `namespace_holder.py` calls `start`, and again if slirp4netns dies.
 
 The namespace's loopback device stays down, so packets to loopback addresses also leave through slirp4netns.
 That is how a Service reaches an endpoint on the machine's loopback, such as the API server. The node's
@@ -33,7 +33,7 @@ from orchestra_agent.runtime.spawner.linux import syscalls
 _DEVICE: Final = "tap0"
 # The subnet of the tap device. It is link-local, so that it hides no network that pods may need.
 _SUBNET: Final = IPv4Network("169.254.79.0/24")
-# By slirp4netns' convention, it has the address 2 of the subnet, and the namespace has the address 100.
+# By slirp4netns' convention, its virtual router has the address .2 of the subnet, and the tap device .100.
 _ROUTER = _SUBNET[2]
 ADDRESS = _SUBNET[100]
 # slirp4netns handles one packet at a time, so a large MTU is several times as fast. But with the tunnel,
@@ -52,6 +52,7 @@ def start(namespace: int, exit_fd: int, *, with_tunnel: bool) -> "subprocess.Pop
 
     `exit_fd` is the read end of a pipe. slirp4netns exits when the write end is closed. Raises: OSError.
     """
+    # `call_in` calls a function, with the remaining arguments, inside the network namespace.
     netns.call_in(namespace, nftables.commit, [_BLOCK_SUBNET_RULES])
     mtu = _TUNNEL_MTU if with_tunnel else _MTU
     with tempfile.TemporaryDirectory() as folder:

@@ -1,7 +1,8 @@
-"""The type of the configuration that the spawner passes to each forked child: a request and its additions.
+"""The type of the configuration that the spawner passes to each child that it forks.
 
-The spawner is the process that starts a node's containers for the agent. A "command" is a further process in
-a running container, as for `exec`.
+The spawner is the process that starts a node's containers for the agent (the node's daemon, like the
+kubelet). A configuration has the keys of the agent's request, and additions that the spawner computes. A
+"command" is a further process in a running container, as for `exec`.
 
 Import this module only under `TYPE_CHECKING`: the spawner must not load `typing`, because its size slows each
 fork. The module `defaults` creates configurations, `forker` fills in the additions, and `child` acts on them.
@@ -26,8 +27,8 @@ class SpawnerDecisions(TypedDict):
     seccomp_filter: bytes
     # For a container that runs an image, what to mount at /sys/fs/cgroup.
     cgroup_view: CgroupView
-    # The files that the child writes to in order to join its cgroups. For a process that was forked in
-    # advance of its request, this is a generator, which first waits until the cgroups exist.
+    # The files that the child writes to in order to join its cgroups. For a child that was forked before the
+    # request arrived, this is a generator, which first waits until the spawner has created the cgroups.
     cgroup_files: Iterable[str]
     # For a command, the cgroup to join. "" stands for the container's own.
     cgroup: str
@@ -35,8 +36,8 @@ class SpawnerDecisions(TypedDict):
     cgroup_namespace_fd: int
     # Whether the image and the volumes are mounted with nodev, because no cgroup restricts devices.
     no_devices_in_volumes: bool
-    # The spawner's directory in /proc, if mounts propagate in a volume of the container. Otherwise "". The
-    # child opens a volume with Bidirectional propagation in the mount namespace that it finds there.
+    # The spawner's /proc/PID, if the container has a `mountPropagation` on one of the pod's own volumes.
+    # Otherwise "". Through it, the child opens a Bidirectional volume in the spawner's mount namespace.
     spawner_proc: str
     # Whether the child creates its terminal itself, in the container's /dev/pts.
     own_terminal: bool

@@ -1,8 +1,9 @@
 """Reads and writes the scale subresource of the workload that a HorizontalPodAutoscaler scales.
 
-This *target* (spec.scaleTargetRef) is a built-in or custom object in our own store, or an object of an
-aggregated API server, whose kind is a `RemoteKind`. A `Resource` is one served API version of a kind in our
-own store, and its `stored` is that kind as the store has it, whatever the version.
+This *target* (spec.scaleTargetRef) is a built-in or custom object in the cluster's own store, or an object of
+an aggregated API server, whose kind is a `RemoteKind`. A `Resource` is one served API version of a kind in
+that store. Its `stored` is the kind as the store has it, whatever the version, and its `scalable` is whether
+it has the scale subresource.
 """
 
 from typing import Final
@@ -56,7 +57,7 @@ class ScaleTargets:
         namespace = autoscaler.metadata.namespace
         reference = autoscaler.spec.scaleTargetRef
         if self._objects.kinds.in_group(group_of(reference), reference.kind) is None:
-            # The store knows no such kind. It may have been defined so recently that `defined`, this master's
+            # The store knows no such kind. It may have been defined so recently that `defined`, this server's
             # cache of the CustomResourceDefinitions, has not seen it yet.
             await self._objects.defined.catch_up()
         resource = self.resource(reference)
@@ -64,8 +65,8 @@ class ScaleTargets:
         if not resource.namespaced:
             raise NotFound(f"a {reference.kind} is in no namespace, so an autoscaler cannot scale it")
         if isinstance(resource, RemoteKind):
-            # AUTHOR has the controller on whose behalf this task runs. `waiting` makes that controller start
-            # another worker while this one waits for the remote server.
+            # The context variable AUTHOR has the controller on whose behalf this task runs. `waiting` makes
+            # that controller start another worker while this one waits for the remote server.
             with AUTHOR.get().waiting():
                 return await self._apis.client.scale(resource, namespace, reference.name)
         return await self._objects.scale(resource.stored, namespace, reference.name, _version(resource))
@@ -73,7 +74,10 @@ class ScaleTargets:
     async def rescale(
         self, autoscaler: v2.HorizontalPodAutoscaler, scale: autoscaling.Scale, replicas: int
     ) -> None:
-        """Sets the replicas. It fails if another client has changed them since `scale` was read."""
+        """Sets the replicas. It fails if another client has changed them since `scale` was read.
+
+        For a `RemoteKind`, the precondition is the resourceVersion of `scale` instead.
+        """
         resource = self.resource(autoscaler.spec.scaleTargetRef)
         wanted = copy_of(scale)
         wanted.spec.replicas = replicas

@@ -31,7 +31,10 @@ _RECORD_WAIT_NS = 100_000_000
 
 
 def _still_counts_pods(job: batch.Job | None, uid: str) -> bool:
-    """Whether `job` has this uid and still counts pods: it is unfinished, or is managed externally."""
+    """Whether `job` has this uid and may still count its pods.
+
+    That holds while it is unfinished, and always if its spec.managedBy names an external controller.
+    """
     if job is None or job.metadata.uid != uid:
         return False
     return jobs.may_run_pods(job) or not jobs.has_built_in_controller(job)
@@ -77,7 +80,8 @@ class StrayPodsReconciler:
         pod = self._pods.get(*key)
         if pod is None:
             return DONE
-        # The pod's Job may be missing from the cache of Jobs only because that cache is behind.
+        # The pod's Job may be missing from the cache of Jobs only because that cache is behind. So wait until
+        # it has all changes up to the store revision at which the pod was last written.
         await self._jobs.wait_revision(int(pod.metadata.resourceVersion))
 
         def change(live: core.Pod) -> bool:
@@ -138,7 +142,7 @@ class ExpiredJobsReconciler:
         return DONE
 
     def _is_needed_by_cron_job(self, job: batch.Job) -> bool:
-        """Whether the Job must stay until its CronJob's status has recorded it.
+        """Whether the Job must stay until its CronJob's lastScheduleTime and lastSuccessfulTime cover it.
 
         If the Job were deleted earlier, the CronJob would start another one for the same scheduled time.
         """

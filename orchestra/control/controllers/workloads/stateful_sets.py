@@ -1,9 +1,10 @@
 """The StatefulSet controller, which runs pods with stable names and PersistentVolumeClaims ("claims").
 
-`plans/stateful_sets.py` decides which pods to create and delete. This module performs those actions, together
-with the claims and ControllerRevisions that the pods need, and writes the status. Among the actions, `remove`
-has the pods that have ended and are to be replaced, and `ownership.owned` all pods that belong to the set.
-`OwnWrites` tracks the controller's writes, so that it can wait until its caches show them.
+`plans/stateful_sets.py` decides which pods to create and delete, and returns that as `PodActions`. Its
+`create` has the new pods, `delete` the unfinished pods to stop, `remove` the finished pods to delete, and
+`ownership.owned` all pods that belong to the set. This module performs those actions, creates the claims and
+ControllerRevisions that the pods need, and writes the status. `OwnWrites` tracks the controller's writes, so
+that it can wait until its caches show them.
 
 If pods keep ending soon after their creation, `PodBackoff` delays their replacements. The delayed
 replacements are called *held*.
@@ -96,11 +97,12 @@ class StatefulSetReconciler:
         )
         plan = stateful_sets.plan(observed, self._clock.wall_ns())
         actions, name_conflict = self._without_blocked_pods(owner, plan.actions)
-        # `plan.waiting` has the ordinals of the pods that wait for an earlier pod. The retention policy is
-        # not applied to their claims yet.
+        # Under the OrderedReady policy, `plan.waiting` has the ordinals of the existing pods that wait for an
+        # earlier pod to become available. The retention policy is not applied to their claims yet.
         await self._claims.apply_retention_policy(owner, actions, plan.waiting)
         changes = await self._apply(owner, actions)
         # The status counts the pods as they are after these changes, which the cache does not show yet.
+        # `deleted` has uids, and `terminating` has the new state of those deleted pods that have yet to stop.
         pods = [pod for pod in actions.ownership.owned if pod.metadata.uid not in changes.deleted]
         pods += [*changes.terminating, *changes.created]
         failure = self._failure(owner, actions, changes.error) or name_conflict
@@ -111,8 +113,8 @@ class StatefulSetReconciler:
             raise changes.error
         # This deletes the revisions beyond the history limit, except for those in use.
         await self._history.truncate(owner, history, {status.currentRevision, *map(revision_of, pods)})
-        # The plan's time is when the next ready pod becomes available. The cooldown is a pause before the
-        # set's next reconcile, which grows with the number of its pods.
+        # `plan.requeue_at_ns` is when the next ready pod becomes available. The cooldown is a pause before
+        # the set's next reconcile, which grows with the number of its pods.
         availability_requeue = requeue_at(
             plan.requeue_at_ns, self._clock.wall_ns(), cooldown_ns=cooldown_ns_for(len(pods))
         )
@@ -151,8 +153,9 @@ class StatefulSetReconciler:
         async def prepare(pod: core.Pod) -> None:
             await self._claims.create(owner, pod)
             # Marks the pod as one that must never run twice: its object stays until it has certainly stopped.
-            # If its data is on one node only, that node has to confirm the stop. Otherwise the pod also
-            # counts as stopped once its node has been unreachable for so long that it must have killed it.
+            # If its data is on one node only, that node has to confirm the stop. Otherwise a node that is cut
+            # off from the control plane kills the pod after a time limit, so the pod also counts as stopped
+            # once its node has been unreachable for longer than that.
             fence(pod, has_local_data=self._claims.is_tied_to_node(owner, pod))
             create.append(pod)
 
@@ -178,7 +181,7 @@ class StatefulSetReconciler:
             is_delete = actions.delete and not actions.create
             return ReplicaFailure("FailedDelete" if is_delete else "FailedCreate", str(error))
         state = self._backoff.state_of(owner)
-        # `round` is above 0 once a replacement has had to wait.
+        # `round` counts the waits before held replacements. `cause` says why the most recent pod has ended.
         if state.round and sum(map(is_ready, actions.ownership.owned)) < owner.spec.replicas:
             return ReplicaFailure(backoff.REASON, backoff.message_of(state.cause))
         return None

@@ -4,8 +4,9 @@ A master is a control plane server. The leader is the one that runs the controll
 followers.
 
 The history has "samples" of resource usage, which the leader collects in rounds, and "marks": records of
-Events, changes, rollouts and failovers. A "series" has the samples of one "subject" (a pod, a workload, a
-namespace, a node or the cluster), packed as bytes. The "timeline" has the marks.
+Events, clients' changes to objects, rollouts and failovers. A "series" has the samples of one "subject" (a
+pod, a workload, a namespace, a node or the cluster), packed as bytes. The "timeline" has the marks, and gives
+each one that is added the next "serial number".
 
 The leader streams both as HistoryPart messages (`parts`), and each follower adds them to its own copy
 (`add_part`). Times are seconds since the Unix epoch.
@@ -66,6 +67,7 @@ class ClusterHistory:
         for each in part.series:
             self.series.add((each.kind, each.namespace, each.name), each.samples)
         if part.series:
+            # `newest` is the time of the newest sample in any series. It stands in for the current time.
             self.series.expire(self.series.newest)
             self.timeline.expire(self.series.newest)
 
@@ -98,11 +100,12 @@ class ClusterHistory:
         part = pb.HistoryPart()
         size = 0
         for subject in self.series.subjects(with_pods=True):
-            # Lets other tasks run if this iteration of the event loop has used up its time.
+            # Lets other tasks run if the current iteration of the event loop has spent its time budget.
             await yield_if_due()
             series = self.series.get(subject)
             if series is not None and series.newest >= since:
                 kind, namespace, name = subject
+                # The samples from `since` up to the newest.
                 packed = series.between(since)
                 part.series.add(kind=kind, namespace=namespace, name=name, samples=packed)
                 size += len(packed) + _SERIES_OVERHEAD_BYTES

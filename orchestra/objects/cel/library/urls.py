@@ -3,7 +3,7 @@
 It accepts absolute URLs and absolute paths, and parses them as Go's net/url does, with the same error
 messages. `Opaque` is the base class of values that have no fields in CEL, but only methods.
 
-Each CEL function first gets the `EvalRun`, which is the state of the evaluation. Its `charge_work` counts
+Each CEL function's first argument is the `EvalRun`, the state of the evaluation. Its `charge_work` counts
 effort that Kubernetes' CEL cost leaves out, and ends an evaluation that has done too much.
 """
 
@@ -42,7 +42,7 @@ class UrlValue(Opaque):
     port: str = ""
     path: str = ""
     query: str = ""
-    # The fragment, preceded by the opaque part in a URL such as `mailto:a@b`. Only `==` uses it.
+    # The fragment. In a URL such as `mailto:a@b#c`, it is "a@b#c". Only `==` uses it.
     rest: str = ""
 
 

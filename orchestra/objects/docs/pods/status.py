@@ -2,7 +2,7 @@
 
 `orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
 name. The field name "" describes the message itself. Fields that are missing here are described in `spec.py`,
-or by a text that all messages share.
+or in `objects/generic/docs.py` if they mean the same in every message, as `reason` and `message` do.
 """
 
 from collections.abc import Mapping

@@ -1,8 +1,9 @@
 """Pod Security admission: checks a pod against the level that its namespace's labels choose.
 
 The admission plugins call `level_of` and `violations`. Version labels are ignored: the latest rules always
-apply. Two annotations of Orchestra's own need the level privileged: DEVICES_ANNOTATION, which passes host
-devices to a container, and NODE_FILES with the value "live", which shows the node's current files to the pod.
+apply. Two annotations of Orchestra's own need the level privileged. DEVICES_ANNOTATION passes host devices to
+a container. NODE_FILES is for containers that run on the node's own files instead of an image, and needs that
+level only with the value "live", with which they also see the node's later changes to those files.
 
 Source: Kubernetes, "Pod Security Standards".
 """
@@ -128,7 +129,7 @@ def _check_host_access(pod: core.Pod | core.PodTemplateSpec) -> Iterator[_CheckR
             yield _CheckResult("hostPort", f'container "{container.name}"', f"uses hostPort {ports}")
     with_host = (each.name for each in _all_containers(spec) if _has_handler_with_host(each))
     yield _CheckResult("probe or lifecycle host", _format_names("container", with_host), "must not set host")
-    # The plain key applies to all containers, and the key with the suffix ".NAME" to one container.
+    # The key DEVICES_ANNOTATION applies to all containers. With the suffix ".NAME", it applies to one.
     device_keys = (key for key, _ in annotations if key.startswith(DEVICES_ANNOTATION))
     yield _CheckResult("host devices", _format_names("annotation", device_keys))
     if pod.metadata.annotations.get(NODE_FILES) == "live":

@@ -1,9 +1,12 @@
 """The outgoing connection from a member of the store's Raft group to one peer.
 
 It is a gRPC stream of the method Talk that reconnects by itself, and a bounded queue of messages.
-`grpc_transport.py` has one PeerLink for each peer, and `server.py` is the receiving side. An "incarnation" is
-a random id for one run of a member's process. A `TlsFor` returns the TLS settings for an address, or None for
-plain text. Each member is a master, one of the cluster's control plane servers.
+`grpc_transport.py` has one PeerLink for each peer, and `server.py` is the receiving side. Each member is a
+master, one of the cluster's control plane servers. An "incarnation" is a random id for one run of a member's
+process, by which the transport detects two processes that have the same member id.
+
+A `TlsFor` returns the TLS settings for an address, or None for plain text. Its result can change while the
+link runs, for example once this master has got its certificate. The transport then calls `tls_changed`.
 """
 
 import asyncio
@@ -33,7 +36,7 @@ TALK: Final = f"/{pb.DESCRIPTOR.services_by_name['Peers'].full_name}/Talk"
 CLUSTER_KEY: Final = "orchestra-cluster"
 FROM_KEY: Final = "orchestra-from"
 TO_KEY: Final = "orchestra-to"
-# The caller's peer addresses, separated by commas.
+# The addresses at which peers can reach the caller, separated by commas.
 ADDRESSES_KEY: Final = "orchestra-addresses"
 # The incarnation. Both the caller and the server send theirs.
 INCARNATION_KEY: Final = "orchestra-life"
@@ -117,7 +120,7 @@ class PeerLink:
         self._opened = opened
         self._lost = lost
         self._backoff = Backoff(REDIAL_MS_MIN, REDIAL_MS_MAX, rng=rng)
-        # The unsent messages, each after its estimated size. `_queued_bytes` is the sum of these sizes.
+        # The unsent messages, as pairs of estimated size and message. `_queued_bytes` sums these sizes.
         self._queue: deque[tuple[int, PeerMessage]] = deque()
         self._queued_bytes = 0
         # Wakes the sending task: there is a new message, the stream has ended, or TLS may be available.
@@ -293,7 +296,7 @@ class PeerLink:
             self._lost(self.peer)
 
     def _log_failure(self, error: BaseException) -> None:
-        """Logs each reason once, until the peer is connected again."""
+        """Logs the reason for a failure, unless it repeats the last one with no connection in between."""
         reason = cause_of(error)
         if reason != self._last_logged_reason:
             self._last_logged_reason = reason

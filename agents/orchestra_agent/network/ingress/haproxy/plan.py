@@ -6,9 +6,12 @@ on a front with its rules. A listener is a front with its addresses on this node
 host.
 
 HAProxy routes by look-ups in one map file, routes.map, whose entries lead from a host name and a path to a
-backend's key, which is a hash of the backend's settings. It searches the hosts in "levels", from exact names
-to the shortest wildcard. A `Step` is a frontend's name, a level, and configuration lines for that level. A
-"snippet" is a piece of configuration that contains users' text, and that HAProxy may therefore reject.
+backend. A plan refers to a backend by its "key", a hash of its settings. `state.py` later gives each backend
+its name in HAProxy, and puts the names in place of the keys. A backend's `rules` are configuration lines.
+
+HAProxy searches the hosts in "levels", from exact names to the shortest wildcard. A `Step` is a frontend's
+name, a level, and configuration lines for that level. A "snippet" is a piece of configuration that contains
+users' text, and that HAProxy may therefore reject.
 
 For a Service that is scaled to zero, HAProxy sends requests to a socket of the agent (the node daemon). The
 agent holds them until the Service has a pod, and then releases them to a second backend for the same Service
@@ -45,6 +48,8 @@ from orchestra_agent.network.ingress.haproxy.hosts import (
     plan_host,
 )
 
+# Further server arguments by the backend's protocol. The SNI is the request's Host header, which `field(1,:)`
+# cuts off at the first colon to remove the port.
 _PROTOCOLS: Final[Mapping[int, str]] = {
     routes.Backend.H2C: " proto h2",
     routes.Backend.HTTPS: " ssl verify none alpn h2,http/1.1 sni req.fhdr(host),field(1,:)",
@@ -66,7 +71,7 @@ class Frontend(NamedTuple):
     addresses: str
     # The file of the default certificate, or "".
     default: str
-    # The port on which the node serves this front instead, such as 8443 for 443, or 0 if it uses `port`.
+    # The substitute port of a node that cannot listen on `port`, such as 8443 for 443, or 0 if it can.
     moved: int = 0
 
 
@@ -80,7 +85,7 @@ class Pool(NamedTuple):
 
 
 class Pem(NamedTuple):
-    """A certificate with its key."""
+    """A certificate with its private key."""
 
     content: bytes
     digest: str
@@ -104,7 +109,7 @@ class ProxyPlan:
     pools: dict[str, Pool] = field(default_factory=dict)
     # The entries of routes.map.
     entries: dict[str, str] = field(default_factory=dict)
-    # By backend key: the port of each backend whose Service can scale to zero.
+    # By backend key: (namespace, Service, port) of each backend whose Service can scale to zero.
     scale_to_zero_ports: dict[str, ServicePort] = field(default_factory=dict)
     # The certificates, by file name.
     pems: dict[str, Pem] = field(default_factory=dict)
@@ -118,7 +123,7 @@ class ProxyPlanner:
     """Makes plans, and compiles only what has changed since the previous plan."""
 
     def __init__(self) -> None:
-        # These cache the previous plan's parts. Each tuple has the inputs, and then the result.
+        # These cache the previous plan's parts. The tuples in the first two have the inputs, then the result.
         self._hosts: dict[HostKey, tuple[routes.Host, routes.Front, HostPlan]] = {}
         self._pools: dict[str, tuple[object, Pool]] = {}
         self._pems: dict[str, Pem] = {}
@@ -140,8 +145,8 @@ class ProxyPlanner:
     ) -> dict[str, BackendSpec]:
         earlier, self._hosts = self._hosts, {}
         backends: dict[str, BackendSpec] = {}
-        # The key is (front name, host name, whether a wildcard matches one label). `isolate_hosts` keeps a
-        # host's unmatched requests from falling through to another namespace's wildcard host.
+        # A host's key is (front name, host name, whether a wildcard matches one label). `isolate_hosts` keeps
+        # a host's unmatched requests from falling through to another namespace's wildcard host.
         for key, host in tenancy.isolate_hosts(desired.hosts).items():
             if (listener := desired.listeners.get(key[0])) is None:
                 continue
@@ -255,8 +260,8 @@ def _pool(
         name = re.sub(r"[^\w.:]", "", arguments.partition(" ")[0])
         servers[f"{name}-{hashlib.sha256(arguments.encode()).hexdigest()[:6]}"] = arguments
     if holder:
-        # TLS to the pod is left to the backend for released requests, since a handshake with the agent's
-        # socket could wait only for `timeout connect`.
+        # The connection to the agent has no TLS, which is left to the backend for released requests. HAProxy
+        # gives up a TLS handshake after `timeout connect`, so the agent could hold a request no longer.
         is_http2 = backend.protocol == routes.Backend.H2C or is_grpc(backend)
         # HELD names both this backup server and the folder of the agent's sockets.
         servers[HELD] = f"unix@../{HELD}/{holder} backup{' proto h2' if is_http2 else ''}"

@@ -31,10 +31,10 @@ _READS_PER_EVENT = 8
 
 
 class RotatingLogFile(Serializable):
-    """An append-only file that is rotated by size: n.log, n.log.1 … n.log.<files_max - 1>, the oldest last.
+    """An append-only file that is rotated by size: PATH, PATH.1 … PATH.<files_max - 1>, the oldest last.
 
-    Other programs may truncate, rename or remove it, as logrotate does. The next record then goes to a new
-    file at the same path.
+    Other programs may truncate, rename or remove it, as logrotate does. The next record still goes to the
+    same path, where a new file is created if necessary.
     """
 
     STATE_NAME = "LogFile"
@@ -48,7 +48,8 @@ class RotatingLogFile(Serializable):
         self._size = 0
         self._fd = -1
         self._inode = 0
-        # Bytes that were dropped because the disk was full, and are not yet reported in the log.
+        # Bytes that could not be written, usually because the disk was full, and are not yet reported in the
+        # log.
         self.lost_bytes = 0
         if path:
             self._open()
@@ -70,7 +71,7 @@ class RotatingLogFile(Serializable):
         self._inode = status.st_ino
 
     def _reopen_if_replaced(self) -> None:
-        """Reopens the file if another program has truncated, renamed or removed it. Raises: OSError."""
+        """Updates `_size`, and reopens the path if the file has been renamed or removed. Raises: OSError."""
         if self._fd >= 0:
             try:
                 status = os.stat(self._path)

@@ -3,11 +3,14 @@
 Users and groups are those of the container's own /etc/passwd and /etc/group. The fields of a line are
 name:password:uid:gid:comment:home:shell in the first, and name:password:gid:members in the second.
 
-This runs in a child of the spawner, the process that starts a node's containers. Besides the keys that mirror
-a securityContext, the dictionary `security` has these (`protocol.SecuritySettings` documents all):
+This runs in a child of the spawner, the process that starts a node's containers for the agent (the node's
+daemon, like the kubelet). Besides the keys that mirror a securityContext, the dictionary `security` has these
+(`protocol.SecuritySettings` documents all):
 
     capabilities    a mask with one bit for each capability that the container gets
     is_ambient      whether they become ambient capabilities, so that a user other than root has them too
+    is_batch        whether the process gets the scheduling policy SCHED_BATCH
+    image_user      the image's USER[:GROUP], which applies where `user` or `group` is None
     of_image        whether the container runs an image, as opposed to a program among the node's own files
     keeps_groups    whether the process keeps the agent's supplementary groups instead of getting its own
     named_groups    whether the process also gets the groups that list its user in /etc/group
@@ -52,14 +55,17 @@ def restrict(security: SecuritySettings, seccomp_filter: bytes) -> None:
     is_root = os.geteuid() == 0
     # `new_privileges` is allowPrivilegeEscalation.
     if seccomp_filter and security["new_privileges"] and is_root:
-        # Without no_new_privs, installing a filter takes CAP_SYS_ADMIN, so it cannot wait: see seccomp(2).
+        # Without no_new_privs, installing a filter takes CAP_SYS_ADMIN (see seccomp(2)). So it has to happen
+        # before the capabilities are dropped.
         syscalls.filter_system_calls(seccomp_filter)
     if is_root:
         for capability in range(_CAPABILITIES_MAX):
+            # The call returns False for a number beyond the last capability that the kernel knows.
             if not mask >> capability & 1 and not syscalls.drop_from_bounding_set(capability):
                 break
-    # Only root keeps capabilities through exec. But with no_new_privs, a program gets its file's capabilities
-    # only if the process had them before.
+    # A user other than root loses its capabilities at exec anyway. But with no_new_privs, a program gets its
+    # file capabilities only if the process had them before exec. So `keep_capabilities` (PR_SET_KEEPCAPS)
+    # preserves them across the change of user.
     keeps_capabilities = is_root and security["of_image"]
     if keeps_capabilities:
         syscalls.keep_capabilities()
@@ -81,7 +87,8 @@ def _leave_keyring() -> None:
     try:
         syscalls.leave_session_keyring()
     except OSError as error:
-        # If the kernel has no keyrings, or a filter denies them to the agent, there is nothing to hide.
+        # There is nothing to hide if the kernel has no keyrings, or if the agent itself runs under a seccomp
+        # filter that denies them.
         if error.errno not in (errno.ENOSYS, errno.EPERM):
             raise
 

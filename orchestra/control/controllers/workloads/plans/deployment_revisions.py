@@ -94,8 +94,8 @@ def annotate_new(
 ) -> None:
     """Copies the Deployment's annotations to the new ReplicaSet and sets its revision number, in place.
 
-    After a rollback, an existing ReplicaSet gets a new number, and keeps its earlier numbers in the
-    revision-history annotation.
+    `exists` is whether the ReplicaSet is already stored. After a rollback, an existing ReplicaSet gets a new
+    number, and keeps its earlier numbers in the revision-history annotation.
     """
     annotations = new_set.metadata.annotations
     for key, value in deployment.metadata.annotations.items():
@@ -116,7 +116,7 @@ def annotate_new(
 
 
 def annotate_sizes(replica_set: apps.ReplicaSet, desired: int, maximum: int) -> None:
-    """Records in a ReplicaSet's annotations, in place, the Deployment's size at the time of this scaling.
+    """Records the Deployment's current size in the annotations of one of its ReplicaSets, in place.
 
     `desired` is the Deployment's spec.replicas, and `maximum` is that plus maxSurge.
     """

@@ -1,9 +1,9 @@
 """Enforces the LimitRanges and ResourceQuotas of a namespace.
 
-`LimitRanger` is an ordinary admission plugin. `Quotas` is called by `writes/commit.py`: a write adds its
-usage to each quota's status in its own transaction (as a "reservation"), which fails if a quota has changed
-since it was read. `run_pure_for_kind` calls a function that has no side effects, in a thread if its second
-argument is true. Built-in kinds have their own queue for that, so that they never wait for slow custom kinds.
+`LimitRanger` is an ordinary admission plugin. `Quotas` is called by `writes/commit.py`: the transaction that
+stores an object also adds its usage to each quota's status (a "reservation"), and fails if a quota has
+changed since it was read. `run_pure_for_kind` calls a function that has no side effects, in a thread if its
+second argument is true. Built-in kinds have their own thread queue, so they never wait for slow custom kinds.
 
 A write first assumes that its namespace has no quota, and its transaction checks that. Only after that check
 has failed are the namespace's quotas read. So writes in a namespace without quotas need no extra read.
@@ -32,8 +32,8 @@ QUOTA_NAMESPACES_MAX: Final = 4096
 # The subresources through which an update can change an object's resource usage; "" is the object itself.
 _USAGE_SUBRESOURCES: Final = ("", "resize")
 # The work of applying LimitRanges is the number of a pod's containers times the number of quantities in the
-# ranges. Above the first limit a new pod is refused, because each default makes it larger. Above the second,
-# the work is done in a thread. Ordinary pods and ranges have fewer than a hundred combinations.
+# ranges. Above COMBINATIONS_MAX a new pod is refused, because each default makes it larger. Above
+# _FEW_COMBINATIONS, the work is done in a thread. Ordinary pods and ranges have fewer than a hundred.
 COMBINATIONS_MAX: Final = 20_000
 _FEW_COMBINATIONS: Final = 500
 _VIOLATIONS_SHOWN: Final = 100
@@ -134,7 +134,8 @@ class Quotas:
         # A dry run has no transaction that would check the assumption that there is no quota.
         if namespace not in self._locks and not request.dry_run:
             return _without_quota(namespace)
-        # `no_new_quotas` is a transaction condition that holds until a quota here is created or changed.
+        # The transaction condition `no_new_quotas` holds until one of the namespace's quotas is created or
+        # changed.
         found, no_new_quotas = await self._lister.current(Filter(RESOURCE_QUOTA, namespace))
         if not found:
             self._locks.pop(namespace, None)
@@ -172,7 +173,10 @@ class Quotas:
 
 @lru_cache(256)
 def _without_quota(namespace: str) -> ReservationSet:
-    """Returns the precondition that a namespace has no quota: none was written after revision 0."""
+    """Returns the precondition that a namespace has no quota.
+
+    It says that no quota there was written after revision 0, and every stored object has a higher revision.
+    """
     return ReservationSet(preconditions=(Filter(RESOURCE_QUOTA, namespace).unwritten_since(0),))
 
 
