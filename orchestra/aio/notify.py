@@ -1,6 +1,6 @@
 """Reports to the service manager, such as systemd, that this daemon is ready and that its event loop runs.
 
-Masters and node agents use it. Without a service manager, all functions do nothing.
+Masters (control plane servers) and node agents use it. Without a service manager, all functions do nothing.
 Source: sd_notify(3) and sd_watchdog_enabled(3).
 """
 
@@ -26,7 +26,7 @@ class _ServiceManager:
 
     # The address of its Unix socket, or "" if there is no service manager.
     address = ""
-    # The READY and STATUS lines. Every message repeats them, in case an earlier message was lost.
+    # The READY and STATUS lines. Until shutdown, every message repeats them, in case an earlier one was lost.
     state = ""
     # Whether the last send failed. Later sends then neither block nor log, until one succeeds.
     is_unreachable = False

@@ -110,7 +110,8 @@ class Supervisor:
     ) -> None:
         """Starts a task that awaits `run()`, and calls it again after each crash if `restart` is true.
 
-        The task ends when `run()` returns or is cancelled. `queue_length` supplies that value for `status()`.
+        The task ends when `run()` returns or is cancelled. `status()` calls `queue_length` to get the number
+        of work items that wait for the task.
         """
         if self._stopping:
             raise OrchestraError(f"{self._name} is stopping: {name} cannot be started")

@@ -72,17 +72,17 @@ class Security:
     read_only: bool = False
     # procMount: Unmasked, which leaves all of /proc visible.
     unmasked: bool = False
-    # "default", "" for no filter, or the path of a profile below the agent's data directory.
+    # "default", "" for no filter, or the path of a profile relative to the agent's data directory.
     seccomp: str = "default"
     # Paths of the node's devices that also appear in the container's /dev.
     devices: tuple[str, ...] = ()
     # The image's USER[:GROUP], by name or number. It applies where `user` or `group` is None.
     image_user: str = ""
-    # Whether the pod's Kubernetes namespace enforces a level of Pod Security. The node's files are then
-    # hidden from the container.
+    # Whether the pod's Kubernetes namespace enforces the Pod Security level baseline or restricted. The
+    # container then sees none of the node's files but those in `Root.shown`.
     confined: bool = False
-    # Whether the process inherits the agent's supplementary groups instead of getting its own. In a user
-    # namespace, these groups have no ids, and so cannot be set.
+    # Whether the process inherits the agent's supplementary groups instead of getting its own. If the agent
+    # is in a user namespace, their gids are not mapped there, so they can be inherited but not set.
     keeps_groups: bool = False
     # Whether the container runs an image. The process then keeps its capabilities until exec, as under runc.
     of_image: bool = False
@@ -93,7 +93,7 @@ class Security:
     hides_accounts: bool = False
     # Whether the capabilities are ambient, so that a user other than root has them in every program.
     is_ambient: bool = False
-    # Whether it has the policy SCHED_BATCH, whose threads preempt no others when they wake: see sched(7).
+    # Whether the scheduling policy is SCHED_BATCH, whose threads preempt no others on waking: see sched(7).
     is_batch: bool = False
 
 
@@ -138,7 +138,8 @@ class SandboxSpec:
     sysctls: Mapping[str, str] = field(default_factory=dict)
     # Whether the pod gets an empty network namespace, which the caller then connects to the pod network.
     own_network: bool = False
-    # With `hostUsers: false`, the file in which the runtime records the pod's range of ids. Otherwise "".
+    # With `hostUsers: false`, the file in which the runtime records which of the node's uids and gids the
+    # pod's user namespace maps. Otherwise "".
     user_ids: str = ""
 
 
@@ -362,8 +363,8 @@ class Runtime(Protocol):
     async def signal(self, container: str, number: int) -> None:
         """Sends the main process its stop signal. Does nothing if that process has ended.
 
-        The kernel drops a signal for which PID 1 has no handler. The runtime then ends such a program itself,
-        as soon as no other process of the container needs the grace period.
+        The kernel drops a signal for which PID 1 has no handler. The runtime then kills the container before
+        its grace period is over, as soon as it has no other process but commands and programs that only wait.
         """
         ...
 
@@ -390,8 +391,8 @@ class Runtime(Protocol):
     async def attach(self, container: str) -> int:
         """Returns a file descriptor that writes to a container's stdin or terminal, or -1 if it has neither.
 
-        The caller closes it. From now on, the start of a line is logged without waiting for its end, so that
-        prompts appear.
+        The caller closes it. From now on, output is written to the container's log without waiting for a
+        newline, so that prompts appear.
         """
         ...
 
@@ -411,11 +412,11 @@ class Runtime(Protocol):
         ...
 
     async def cgroup_folders(self) -> Mapping[str, str]:
-        """Returns the directory of the node's cgroup by controller. cgroup v2 has one, under ""."""
+        """Returns the directory of the parent of all pods' cgroups, by controller. v2 has one, under ""."""
         ...
 
     async def process_id(self) -> int:
-        """Returns the pid of the spawner; 0 for a spawner of release 0.5.0 that could not be upgraded."""
+        """Returns the pid of the spawner, or 0 if it is of release 0.5.0, which does not report its pid."""
         ...
 
     def save_checkpoint(self, pod: str, checkpoint: str, recorded_exits: Sequence[str] = ()) -> None:

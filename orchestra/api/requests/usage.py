@@ -95,7 +95,8 @@ class MetricsService:
             if report is None:
                 continue
             for usage in report.pods:
-                # Yields to the event loop once long responses have used up their time in this iteration.
+                # All tasks that build long API responses share a time budget for each iteration of the event
+                # loop. Once it is spent, this waits for a later iteration.
                 await yield_if_due(for_response=True)
                 if usage.uid in running:
                     response.pods.append(usage)

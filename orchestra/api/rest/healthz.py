@@ -1,10 +1,12 @@
 """Answers /healthz, /livez and /readyz with kube-apiserver's named checks, and /metrics/slis.
 
-Load balancers and monitoring systems request these paths. `health.py` adds them to the REST API.
+Load balancers and monitoring systems request the first three paths, which are called "probes" here.
+`health.py` adds all four to the REST API.
 
 Most of kube-apiserver's checks report that a step of its start-up has finished, and never fail afterwards.
-Each of them is mapped here to the equivalent start-up step of an Orchestra master (a control plane server).
-The first probes run these steps, so later probes need not read the store.
+Each of them is mapped here to an equivalent "start-up step": a read from the store by this master (control
+plane server). These reads are made while a request to this module is answered, not when the process starts.
+A read that has succeeded is not repeated.
 """
 
 import asyncio
@@ -118,8 +120,8 @@ class Probes:
             )
         excluded = {name.strip() for value in call.query.all("exclude") for name in value.split(",")} - {""}
         if probe == "livez":
-            # /livez asks whether the process needs a restart. Our checks fail only while the master waits for
-            # other masters, which a restart would not fix, so failed checks are shown as excluded.
+            # /livez asks whether the process needs a restart. A restart would not help a master that waits
+            # for other masters or for the store, so failed checks are shown as excluded.
             excluded.update(name for name, why in results.items() if why)
         lines = []
         has_failed = False

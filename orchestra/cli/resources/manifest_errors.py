@@ -44,9 +44,9 @@ _TYPES = {
     "string": "a string",
     "integer,string": "a whole number or a string",
 }
-# Parts of messages that only follow from another error: the CEL rules were not run, or the replicas could not
-# be read. This module has to recognize violations by their wording, which is Kubernetes' own, because the API
-# sends only a path, a message and a reason for each.
+# Parts of messages that only follow from another error: the CEL rules were not run, or a field that the scale
+# subresource reads has the wrong type. This module has to recognize violations by their wording, which is
+# Kubernetes' own, because the API sends only a path, a message and a reason for each.
 _CONSEQUENCES = ("some validation rules were not checked", " accessor error: ")
 
 
@@ -208,8 +208,8 @@ def _reworded(violation: Violation, node: TreeNode | None) -> str:
         return message
     type_error = re.search(r": must be of type ([a-z,]+): ", message)
     if type_error and type_error[1] in _TYPES:
-        # `describe_value` describes a value, as in `5 (a number)`. `with_quoting_hint` appends the quoted
-        # value.
+        # `describe_value` describes a value, as in `5 (a number)`. `with_quoting_hint` appends what the user
+        # should write: the value as the manifest spells it, in quotes.
         explanation = f"expected {_TYPES[type_error[1]]}, got {describe_value(node.value)}"
         if type_error[1] == "string" and isinstance(node.value, int | float):
             return with_quoting_hint(f"{explanation}: put it in quotes", node)

@@ -59,7 +59,10 @@ class BackupCalls:
     async def put_volume(self, volume: str, snapshot: str, chunks: AsyncIterator[bytes]) -> None:
         """Uploads a volume's contents from a backup into a snapshot, from which the volume can be restored.
 
-        volume: the name of the PersistentVolume, which must already list a snapshot with the name `snapshot`.
+        A snapshot is a folder on a node that holds a volume's data of one moment.
+
+        volume: the name of the PersistentVolume. Its annotation that lists its snapshots must already have an
+        empty one with the name `snapshot`.
         chunks: the data of the volume's item, as `backup_items` has yielded it.
         """
         endpoint = await self._connection.endpoint(self._connection.attempts())

@@ -3,8 +3,8 @@
 Insight is the gRPC service that diagnoses the cluster's health, for the dashboard and for `orchestra why`.
 
 The dashboard groups pods into "applications". An application is a top-level workload (a Deployment rather
-than its ReplicaSet, a CronJob rather than its Job), any other controller, or a pod without a controller. The
-module does no I/O.
+than its ReplicaSet, a CronJob rather than its Job), any other object that is a pod's controlling owner, or a
+pod without such an owner. The module does no I/O.
 """
 
 from collections.abc import Callable

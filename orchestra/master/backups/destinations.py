@@ -1,7 +1,8 @@
 """The destinations where backups are kept: a folder on this machine, or a folder in an S3-compatible store.
 
 The process that finishes a scheduled backup (`worker.py`) and the `orchestra snapshot` commands use them.
-Although the methods are coroutines, they block on file I/O, so a master calls them only in a child process.
+Although the methods are coroutines, they block on file I/O, so a master (control plane server) calls them
+only in a child process.
 """
 
 import contextlib
@@ -52,8 +53,8 @@ class LocalFolder:
 
     async def put(self, name: str, source: Path) -> None:
         """Copies a file into the folder under a temporary name, syncs it, and renames it."""
-        # A master that was killed may have left partial files. Remove only this cluster's, whose names differ
-        # from `name` only in the timestamp after the last hyphen.
+        # A master that was killed may have left partial files. Several clusters may share the folder, so
+        # remove only this cluster's: a backup is named orchestra-<digits for the cluster>-<timestamp>.
         for leftover in self._path.glob(f".{name.rpartition('-')[0]}-*.part"):
             leftover.unlink(missing_ok=True)
         # `SystemDisk` wraps the operating system's file calls. Its `sync` methods flush to the disk.

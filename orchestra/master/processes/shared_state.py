@@ -19,7 +19,8 @@ from orchestra.store.kv.election import Leader
 # The names of the parent process and of the control plane's child. The API's children are api-1, api-2, ...
 STORE: Final = "store"
 CONTROLLERS: Final = "controllers"
-# The interval of the parent's heartbeat, in which it exchanges state and rate limit usage with each child.
+# The interval of the parent's heartbeat to each child. It delivers the `MasterState`, and exchanges how many
+# requests each API caller has made, so that a caller's limits hold for all processes together.
 EXCHANGE_SECONDS: Final = 0.1
 
 
@@ -62,6 +63,7 @@ class StartupInfo(NamedTuple):
     port: int
     # The Unix time at which the parent started.
     started_seconds: int
-    # Whether a control plane still runs in the parent. It continues until the child's caches are filled.
+    # A master begins as one process, and may run the control plane itself before it starts children. This is
+    # True until a child has taken the control plane over, which it does once its informer caches are filled.
     parent_runs_control_plane: bool
     state: MasterState

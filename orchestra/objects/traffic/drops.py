@@ -1,7 +1,7 @@
 """The message of the Event that reports packets which NetworkPolicies have dropped.
 
-A node's agent writes the message, but knows only the IP address of the remote side. The master then adds the
-name of the pod or node that has this address.
+A node's agent writes the message, but knows only the IP address of the remote side. The master (control plane
+server) then adds the name of the pod or node that has this address.
 """
 
 from collections.abc import Callable, Sequence

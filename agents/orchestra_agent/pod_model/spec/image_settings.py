@@ -36,10 +36,11 @@ def image_variables(image: UnpackedImage, node_variables: Mapping[str, str]) -> 
 
 
 def kept_variables(image: UnpackedImage, variables: Mapping[str, str]) -> Mapping[str, str]:
-    """Returns the image's variables that the node must not override, such as Next.js's HOSTNAME=0.0.0.0.
+    """Returns the image's variables that the agent must not override, such as Next.js's HOSTNAME=0.0.0.0.
 
-    `variables` is the environment that the container starts from, and normally all of it is kept. But an
-    image that `orchestra push` has built expects the node's values, whatever its base image sets.
+    The agent generates variables such as HOSTNAME, HOST and PORT. `variables` is the environment that the
+    container starts from, and normally all of it is kept. But an image that `orchestra push` has built
+    expects the generated values, whatever its base image sets.
     """
     is_pushed = is_pushed_folder(image) or image.config.labels.get(labels.BUILT_BY) == labels.PUSH
     return {} if is_pushed else variables

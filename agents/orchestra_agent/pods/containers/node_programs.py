@@ -1,9 +1,9 @@
 """Lists the node's programs, libraries and their configuration files, which a restricted container may see.
 
 A container without an image runs on the node's own files. `container_spec.py` restricts it to the paths
-listed here if its pod's namespace enforces a Pod Security level, or if it is the node's ingress proxy (the
-HTTP proxy that serves Ingresses). This is an allowlist, because it is impossible to list all places where a
-machine's owner may keep secrets.
+listed here if its pod's namespace enforces the Pod Security level baseline or restricted, or if it is the
+node's ingress proxy (the HTTP proxy that serves Ingresses). This is an allowlist, because it is impossible to
+list all places where a machine's owner may keep secrets.
 """
 
 import glob

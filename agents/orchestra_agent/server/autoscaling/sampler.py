@@ -18,12 +18,13 @@ from orchestra_agent.runtime.contract import Runtime
 from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read_field
 from orchestra_agent.server.autoscaling.load_watch import SAMPLE_NS, ContainerSample, Samples
 
-# The phases in which a container's process runs: also during its preStop hook, while its stop signal has yet
-# to be sent, and after that signal.
+# The phases in which a container's process runs. Besides RUNNING, these are the steps of stopping it: its
+# preStop hook runs, its stop signal waits to be sent, and that signal has been sent.
 _RUNNING_PHASES: Final = (Phase.RUNNING, Phase.PRE_STOP, Phase.SIGNAL_QUEUED, Phase.STOPPING)
 # Memory does not grow without CPU time. So it is not read again until the container has used this much CPU.
 _BUSY_NS: Final = NS_PER_MS
-# memory.stat is expensive to read. It is read again only when the usage has changed by this fraction.
+# memory.stat is expensive to read. It is read again only when the usage has changed by more than this
+# fraction of the working set.
 _USAGE_CHANGE: Final = 0.02
 # Regardless of the two rules above, the working set is never older than this.
 _MEMORY_AGE_NS_MAX: Final = 15 * NS_PER_SECOND
@@ -48,9 +49,10 @@ class CounterFiles(NamedTuple):
 
 
 def find_counter_files(folders: Mapping[str, str]) -> CounterFiles | None:
-    """Returns the counter files below the agent's cgroups, or None unless both CPU and memory are counted.
+    """Returns the counter files of containers' cgroups, or None unless both CPU and memory are counted.
 
-    `folders` has the agent's top cgroup for each v1 controller, or under the key "" for cgroup v2.
+    `folders` has the directory of the parent of all pods' cgroups: one for each v1 controller, or one under
+    the key "" for cgroup v2.
     """
     if top := folders.get(""):
         if os.path.exists(f"{top}/memory.current"):
@@ -107,7 +109,7 @@ class ContainerCgroup:
         self._inactive = 0
 
     def read(self, now_ns: int) -> tuple[int, int]:
-        """Returns the CPU time in ns and the working set in bytes. Raises: OSError after an exit."""
+        """Returns the CPU time in ns and the working set in bytes. Raises: OSError if the cgroup is gone."""
         counter_files = self._counter_files
         cpu_ns = self._cpu.read() * counter_files.cpu_unit_ns
         is_old = self._stat_ns is None or now_ns - self._stat_ns >= _MEMORY_AGE_NS_MAX
@@ -149,7 +151,7 @@ def running_containers(pods: PodRegistry, clock: Clock, uids: Sequence[str]) -> 
 
 
 class NodeSampler:
-    """Samples the containers' cgroups. Without cgroups, it has the container runtime add up the processes.
+    """Samples the containers' cgroups. Without cgroups, the runtime sums the usage of their processes.
 
     It implements the protocol `reporter.LoadSampler`.
     """

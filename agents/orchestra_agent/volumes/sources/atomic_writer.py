@@ -43,7 +43,7 @@ def write_files(root: Path, files: Mapping[str, VolumeFile], group: int = -1) ->
     """
     wanted = {os.path.normpath(path): _with_group_read(file, group) for path, file in files.items()}
     for path in wanted:
-        # The masters validate these paths, but the pod may have been stored by a release that did not.
+        # The API server validates these paths, but an older Orchestra that did not may have stored the pod.
         if path.startswith(("/", _RESERVED_PREFIX)):
             raise OSError(errno.EINVAL, f"the path {path} is outside of the volume")
     current = _current(root)

@@ -2,8 +2,9 @@
 
 The agent creates one `PodTokens` for each pod. It handles the automounted token, and the tokens of projected
 volumes. A pod never waits long for the automounted token: if no master answers, it starts with an empty file,
-which is filled later. A token is renewed after half of its lifetime, so a wrong wall clock on the node does
-not matter. TOKEN_SECONDS is the default lifetime, and TOKEN_SECONDS_MIN the shortest.
+which is filled later. A token is renewed after half of its lifetime, counted from the request on the node's
+boot-time clock, so a wrong wall clock does not matter. TOKEN_SECONDS is the default lifetime, and
+TOKEN_SECONDS_MIN the shortest.
 
 The *spawner* is the node's container runtime, a separate process with its own mount namespace. A *master* is
 a control plane server. The `NodeIdentity` has the node's credentials, and in `calls` a gRPC stub to a master.
@@ -66,14 +67,16 @@ class PodTokens:
         warn: Callable[[str], None],
         masters: Callable[[str], str] = str,
     ) -> None:
-        # The folder of the automounted token, as the spawner sees it; None while the pod has none.
+        # The folder of the automounted token, as the spawner sees it. None until its files have been written,
+        # and if automounting is off.
         self.folder: Path | None = None
         self._pod = pod
         self._node = node
         # The token's folder as the spawner sees it, and as the agent does.
         self._folder_in_spawner = directory.service_account_folder(pod, in_memory=bool(spawner_root))
         self._path = f"{spawner_root}{self._folder_in_spawner}"
-        # Without a mount namespace the folder is on disk, where other users of the node must not read it.
+        # The folder is in memory, or on disk if `spawner_root` is "". There, other users of the node must not
+        # read it.
         self._mode = 0o755 if spawner_root else 0o700
         # Whether the files get exactly the kubelet's modes and layout, which applies to pods with images.
         self._follows_kubelet_defaults = follows_kubelet_defaults(pod, spawner_root)
@@ -109,8 +112,8 @@ class PodTokens:
             self._task = asyncio.create_task(self._run())
 
     async def _run(self) -> None:
-        # Yield, so that the pod requests its sandbox first. The spawner then works while the files are
-        # written.
+        # Yield, so that the task that runs the pod first asks the spawner for the pod's sandbox. The spawner
+        # then creates it while the token files are written.
         await asyncio.sleep(0)
         while True:
             try:

@@ -120,7 +120,7 @@ class ClientCall:
         self._writing: asyncio.Task[None] | None = None
         # Whether `done_writing` has been called.
         self._wrote_all = False
-        # The argument of `begin`, while the call waits for a free stream.
+        # The `request` that was passed to `begin`, while the call waits for a free stream.
         self._request: Any = None
         self._deadline: asyncio.TimerHandle | None = None
         if timeout is not None:
@@ -190,8 +190,8 @@ class ClientCall:
             self._writing = connection.loop.create_task(self._write_all(request))
         self._wake()
         if len(connection.http2.streams) == 1:
-            # The connection was idle, and the server may have closed it unnoticed. Polling first finds that
-            # out before the request is sent, so that the call can be retried.
+            # The connection was idle, and the server may have closed it unnoticed. If the event loop polls
+            # the socket first, it finds that out before the request is sent, so the call can be retried.
             connection.flush_after_poll()
         else:
             connection.flush_soon()

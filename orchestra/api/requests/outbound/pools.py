@@ -1,4 +1,4 @@
-"""The connection pools for a master's calls to webhooks and aggregated API servers.
+"""The connection pools for the calls of a master (an API server) to webhooks and aggregated API servers.
 
 There is one pool for each server (an `ExtensionServer`). It resolves the server to its endpoints (each a
 `ServiceEndpoint`: address, port and pod), balances requests over them round-robin, retries where that is
@@ -57,7 +57,7 @@ CALLS_MAX: Final = 128
 STREAMS_MAX: Final = 512
 # The idle connections of one pool.
 IDLE_CONNECTIONS_MAX: Final = 32
-# How many large responses of one server are read concurrently.
+# How many large responses (over 256 KiB) of one server are read concurrently.
 LARGE_READS_MAX: Final = 8
 # An idle connection is closed after this time.
 IDLE_SECONDS: Final = 90.0
@@ -129,7 +129,8 @@ class ConnectionPools:
     ) -> ExtensionResponse:
         """Sends a request and returns its whole response.
 
-        `target` is the path with its query, `seconds` the timeout, and `limit` the most bytes of the body.
+        `target` is the path with its query, `seconds` the timeout, and `limit` the most bytes that the
+        response's body may have.
         """
         user_agent = "kube-aggregator" if server.is_aggregated else "kube-apiserver-admission"
         request = OutboundRequest(method, target, (("user-agent", user_agent), *headers), body)
@@ -250,6 +251,7 @@ class ConnectionPools:
         context that keeps a sleeping Service awake is added to `exit_stack`.
         """
         server = pool.server
+        # A request is repeatable if it does no harm when the server gets it twice.
         idle_seconds = IDLE_SECONDS if request.is_repeatable else _FRESH_SECONDS
         is_kept_awake = False
         while True:
@@ -350,7 +352,8 @@ class ConnectionPools:
                 # The pod keeps running while its agent is disconnected, so try it directly. If the master has
                 # no route to the pod network, another machine may have the same address, so this is safe only
                 # if the certificate is verified.
-                # An error about a Node means that its agent is not connected.
+                # `error.kind` is the resource that the error is about. "nodes" means that the agent of the
+                # pod's node is not connected.
                 if error.kind == "nodes" and not pool.server.skips_verification:
                     with suppress(RemoteError, *CONNECTION_ERRORS):
                         async with asyncio.timeout(_DIRECT_SECONDS):

@@ -2,7 +2,7 @@
 
 The REST API is repeated under this prefix so that a reverse proxy needs to forward only one path. The files
 are public. The page sends its session token in a header, never in a cookie, so that no other site can make a
-browser use the token. `orchestra.master.web` loads this module with the first such request.
+browser use the token. `orchestra.master.web` imports this module at the first request for /dashboard.
 """
 
 import asyncio
@@ -73,7 +73,8 @@ class Dashboard:
             raise BadRequest(
                 "a browser on another machine signs in over TLS only: run `orchestra dashboard` there"
             )
-        # Sessions are stored with the cluster's other credentials, so that every master accepts them.
+        # `credential_cache` reads and writes the credentials of users and nodes in the cluster's store.
+        # A session is stored there as a credential too, so that every master accepts it.
         sessions = BrowserSessions(self._gate.credential_cache)
         try:
             async with asyncio.timeout(_SESSION_TIMEOUT_SECONDS):

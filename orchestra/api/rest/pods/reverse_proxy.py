@@ -42,7 +42,7 @@ _HOP_BY_HOP_HEADERS: Final = frozenset(
     ]
 )
 # Request headers that are not copied. `authorization` is for the API server alone, and `expect` concerns only
-# the client's connection. `forwarded_headers` rebuilds the others.
+# the client's connection. `forwarded_headers` computes new values for the remaining four.
 _NOT_COPIED_HEADERS: Final = (
     "authorization",
     "expect",

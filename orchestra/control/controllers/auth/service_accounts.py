@@ -19,7 +19,7 @@ async def create_default_account(objects: ObjectStore, namespace: str) -> None:
 
 
 class ServiceAccountsReconciler:
-    """Creates missing `default` ServiceAccounts. The keys are the names of namespaces."""
+    """Creates missing `default` ServiceAccounts. The keys in its work queue are the names of namespaces."""
 
     def __init__(self, context: ControllerContext) -> None:
         # `context.objects` is the store of API objects. Its random generator adds jitter to the retry delays.

@@ -120,7 +120,7 @@ class ScaleToZeroIndex:
         """Returns the name of the rate limit for events about an indexed workload or its pods, or else "".
 
         All pods of the workload share one limit, because each wake creates new pods, whose events would pile
-        up. The workload has a separate limit, so that its routine events do not crowd out warnings.
+        up. The workload has a separate limit, so that its events and its pods' do not crowd each other out.
         """
         kind = kind_of(obj)
         metadata = obj.metadata
@@ -131,7 +131,7 @@ class ScaleToZeroIndex:
         return "" if entry is None else f"{entry.workload.metadata.uid}/{kind.plural}"
 
     def record_use(self, target: str) -> None:
-        """Records a use of a Service, given as `NAMESPACE/NAME`, or of a workload, given by its uid."""
+        """Records a connection or request to a Service (`NAMESPACE/NAME`) or to a workload (its uid)."""
         namespace, _, name = target.partition("/")
         entries = (self.by_uid[target],) if target in self.by_uid else self.selected_by((namespace, name))
         for entry in entries:

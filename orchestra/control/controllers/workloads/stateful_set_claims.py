@@ -83,7 +83,10 @@ class StatefulSetClaims:
         return ""
 
     def is_tied_to_node(self, owner: apps.StatefulSet, pod: core.Pod) -> bool:
-        """Whether a claim's data is or will be on one node only. A missing claim's template is checked."""
+        """Whether one of the pod's claims has, or will have, its data on one node only.
+
+        For a claim that does not exist yet, its template is checked.
+        """
         templates = {claim_name(each, pod.metadata.name): each for each in owner.spec.volumeClaimTemplates}
         names = [volume.volumeSource.persistentVolumeClaim.claimName for volume in pod.spec.volumes]
         claims = [self._claims.get(pod.metadata.namespace, name) or templates.get(name) for name in names]
@@ -156,7 +159,7 @@ class StatefulSetClaims:
         del changed.metadata.ownerReferences[:]
         changed.metadata.ownerReferences.extend(owners)
         try:
-            # The result is None if the claim is gone, or a precondition of the write has failed.
+            # The result is None if the claim is gone.
             if await unless_gone(self._writes.update(key_of(owner), changed)) is None:
                 return
         except ApiError as error:

@@ -35,8 +35,9 @@ def events_for_change(
 ) -> list[tuple[EventType, str, str]]:
     """Returns (type, reason, message) of the Events for a change of a certificate's status.
 
-    The `issuer` is CLUSTER for the cluster's own CA, the URL of an ACME directory, or "" for a user's Secret.
-    `begins` and `expires` are the validity period, and are 0 while there is no certificate.
+    The `issuer` is CLUSTER for the cluster's own CA, the URL of an ACME directory, or "" for a Secret that
+    Orchestra did not create. `begins` and `expires` are the validity period, and are 0 while there is no
+    certificate. After a failure, `next` is the time of the next attempt.
     """
     events: list[tuple[EventType, str, str]] = []
     secret = f'the Secret "{after.secret}"'
@@ -101,7 +102,8 @@ class CertificateStatusReconciler:
         if requester is None:
             return DONE
         metadata = requester.obj.metadata
-        # The object's requested hosts by Secret name, and the mistakes in its request.
+        # An object requests certificates with the annotation `orchestra.dev/certificate`. `desired` has the
+        # requested hosts by Secret name, and the mistakes in that request.
         desired = requester.desired
         before = {
             each.secret: each
@@ -124,7 +126,7 @@ class CertificateStatusReconciler:
             patch = json.dumps(
                 {"metadata": {"uid": metadata.uid, "annotations": {STATUS_ANNOTATION: text}}}
             ).encode()
-            # `unless_gone` ignores the error if the object has been deleted or replaced.
+            # `unless_gone` ignores the error if the object has been deleted.
             await unless_gone(
                 self._objects.patch(kind_of(requester.obj), metadata.namespace, metadata.name, "merge", patch)
             )

@@ -1,4 +1,4 @@
-"""Asks the agents on which TCP ports their pods listen, and caches the answers.
+"""Asks the agents (the node daemons) on which TCP ports their pods listen, and caches the answers.
 
 The diagnosis of why an Ingress or a Gateway route fails uses this to check a Service's targetPort
 (`services.py`). A container's `ports` are only a declaration: a server may listen on a port that is not
@@ -42,8 +42,8 @@ class SocketCache:
     """The latest answer for each pod. Agents older than 0.6.0 do not answer.
 
     `hub` has a "session", an open gRPC stream, with the agent of each connected node. The loops here can be
-    long, so they call `yield_if_due(for_response=True)`. That lets other tasks run once the work on API
-    responses has used up its share of the current event loop iteration.
+    long, so they call `yield_if_due(for_response=True)`. All tasks that build long API responses share a time
+    budget for each iteration of the event loop. Once it is spent, that call waits for a later iteration.
     """
 
     def __init__(self, hub: AgentHub, clock: Clock) -> None:

@@ -74,6 +74,7 @@ class BundleBuilder:
         built = self._built[key]
         if isinstance(built, OrchestraError):
             raise built
+        # A bundle's `python` is either the path of the host's own Python or the part with a downloaded one.
         return replace(built, python=facts.python) if has_python else built
 
     async def haproxy(self, arch: str, *, may_be_old: bool) -> BundlePart:
@@ -109,7 +110,7 @@ class BundleBuilder:
     async def _build(self, platform: HostPlatform, has_python: bool) -> Bundle:
         source = await self._get_source()
         with self._workspace() as workspace:
-            # This is the part with a downloaded Python, if the host needs one.
+            # If the host has its own Python, `for_host` replaces the "" with its path.
             python = "" if has_python else await pythons.python_for(platform, source.version, workspace)
             libraries = await wheels.pack_libraries(source, platform, workspace)
             # Bytecode is included if the platform's Python can run what this process compiles. Only then does
@@ -125,7 +126,7 @@ class BundleBuilder:
 
     @contextlib.contextmanager
     def _workspace(self) -> Iterator[BuildWorkspace]:
-        """Provides the cache and a scratch folder for the block, and converts an OSError in it."""
+        """Provides the cache and a scratch folder. An OSError in the block becomes an OrchestraError."""
         try:
             with open_workspace(self._say, self._cache) as workspace:
                 yield workspace

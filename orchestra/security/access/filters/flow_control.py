@@ -49,10 +49,11 @@ _TIMER_SECONDS: Final = 0.001
 
 
 class _Request(Ticket, FlowAccount):
-    """A request's queuing state (`Ticket`). It is also the FlowAccount, the request's handle for other code.
+    """A request's queuing state (`Ticket`), and the FlowAccount that its task finds in CURRENT_FLOW_ACCOUNT.
 
-    Through that handle, other code can free the seat before a long wait, and charge the flow for a thread's
-    work. `caller` is a key that is equal for all requests of a flow.
+    The code that serves the request calls `release_seat` before a long wait, such as for a webhook. After
+    work in a thread, it calls `charge`, which counts the time since `began` as used by the request's flow.
+    `caller` is a key that is equal for all requests of a flow.
     """
 
     __slots__ = ("_control",)
@@ -74,7 +75,7 @@ class _Request(Ticket, FlowAccount):
 
 
 class FlowControl:
-    """The priority levels of one master. It uses Kubernetes' default objects until the store has some."""
+    """The priority levels of one API server. It uses Kubernetes' default objects until the store has some."""
 
     def __init__(self) -> None:
         self.pacing = Pacing()
@@ -209,7 +210,7 @@ class FlowControl:
             except BaseException as raised:  # noqa: BLE001 - the next iteration throws it into `work`
                 error = raised
             # A failed future refers to this frame through its error's traceback. That cycle would keep the
-            # request's data in memory until a full collection, which is a long pause.
+            # request's data in memory until a full garbage collection, which is a long pause.
             del awaited
 
     async def _wait_for_loop(self, request: Ticket) -> None:

@@ -67,8 +67,9 @@ def _share_node_ports(
 ) -> list[list[core.ServicePort]]:
     """Lets the protocols of one port number, such as 53/TCP and 53/UDP, share a node port.
 
-    A port in `lacking` gets the node port that the user has chosen for its number, if there is one. The
-    remaining ports are returned, grouped by their number. Source: `initNodePorts` in kube-apiserver.
+    `lacking` has the ports of `spec` that need a node port and have none. Each of them gets the node port
+    that the user has chosen for its number, if there is one. The remaining ports are returned, grouped by
+    their number. Source: `initNodePorts` in kube-apiserver.
     """
     chosen = {port.port: port.nodePort for port in reversed(spec.ports) if port.nodePort}
     used = {(port.nodePort, port.protocol) for port in spec.ports}
@@ -92,7 +93,7 @@ def release_node_ports(old: core.Service, new: core.Service | None = None) -> li
     ops: list[Op] = []
     for port in sorted(_node_ports_of(old).keys() - _node_ports_of(new).keys()):
         delete = DeleteRange(port_key(port))
-        # Version 0.3.0 stored a healthCheckNodePort without allocating it, so another Service may have it.
+        # Orchestra 0.3.0 stored a healthCheckNodePort without allocating it, so another Service may have it.
         is_own = Compare(delete.key, CompareTarget.VALUE, CompareResult.EQUAL, _owner(old))
         ops.append(Txn([is_own], [delete]) if port == old.spec.healthCheckNodePort else delete)
     return ops
@@ -106,7 +107,7 @@ class NodePortAllocator:
         self._rng = rng
 
     async def plan(self, new: core.Service, old: core.Service | None) -> ReservationSet:
-        """Sets the missing node ports of `new`, a private copy. Returns the reservations to commit.
+        """Sets the missing node ports of `new`, in place. Returns the reservations to commit.
 
         Raises: Invalid for a port outside the range; TooManyRequests when all are taken.
         """

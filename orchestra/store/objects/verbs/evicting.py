@@ -1,10 +1,10 @@
-"""Eviction: builds the request that deletes a pod if its PodDisruptionBudgets allow that.
+"""Eviction: builds the `DeleteWrite` that deletes a pod if its PodDisruptionBudgets allow that.
 
 `ObjectStore.evict` (in `pods.py`) calls it. The healthy pods are counted in the store, because a budget's
 status may lag. The transaction that deletes the pod also writes each budget's status, as a "reservation" (a
-write of another key, which must not have changed since it was read). So if two evictions have counted the
-same pods, only one succeeds. A `ReservationSet` has such writes in `acquired`, and in `preconditions` the
-comparisons of keys that are only read.
+write of a key other than the pod's, which must not have changed since it was read). So if two evictions have
+counted the same pods, only one succeeds. A `ReservationSet` has such writes in `acquired`, and in
+`preconditions` the comparisons of keys that are only read.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -82,7 +82,8 @@ class Evictor:
 
         Raises: TooManyRequests if a budget forbids the eviction; BadRequest.
         """
-        # The arguments are the kind, the copy to modify, the stored pod, and the subresource, then options.
+        # The arguments are the kind, the pod as it is to be stored (`request.obj`), the pod as it is stored
+        # now, and the subresource, then options.
         request = DeleteWrite(POD, copy_of(pod), pod, "eviction", is_dry_run(options), write_options, options)
         # Webhooks and admission policies have already reviewed the Eviction, so they need not see the
         # deletion.
@@ -149,7 +150,7 @@ class Evictor:
         waiting: list[ApiObject] = list(pods)
         while waiting:
             obj = waiting.pop()
-            # This is the kind and the name of its controller, if that is of a built-in kind with replicas.
+            # The kind and the name of the controlling owner of `obj`, if it is a built-in kind with replicas.
             named = budgets.scalable_controller(obj)
             if named is None or named in found:
                 continue
@@ -184,8 +185,8 @@ async def custom_replicas(
     found = {}
     for referenced, namespace, name in named:
         if (obj := await read(referenced.stored, namespace, name)) is not None:
-            # Prefer the scale paths of the version in which the object is stored. They need no conversion, so
-            # no conversion webhook can delay an eviction.
+            # Each version of a custom kind has its own specReplicasPath. Prefer the version in which the
+            # object is stored: it needs no conversion, so no conversion webhook can delay an eviction.
             stored = kinds.named(obj.apiVersion, obj.kind)
             version = cast("CustomVersion", stored if stored and stored.scalable else referenced)
             found[obj.metadata.uid] = version.replicas(obj)

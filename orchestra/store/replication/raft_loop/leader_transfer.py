@@ -173,7 +173,10 @@ class LeaderTransferrer:
         return self._slow_disks
 
     def handle_probe(self, probe: LatencyProbe) -> None:
-        """Answers a peer's probe. The echo also reports whether this member's disk is slow."""
+        """Answers a peer's probe. The echo also reports whether this member's disk is slow.
+
+        `slow_write_ms` is the duration of the slowest write of the last minute, or 0 if none took a second.
+        """
         now = self._time()
         echo = self._placement.handle_probe(probe, now, self._core.configuration.voters)
         self._links.send(
@@ -211,7 +214,7 @@ class LeaderTransferrer:
             self._transfer(successor, f"member {successor:x} has a lower latency")
 
     def _transfer(self, to: int, why: str) -> None:
-        """Starts a transfer to the member `to`, or with NO_NODE to the best available follower."""
+        """Starts a transfer to the member `to`, or with NO_NODE to a follower that keeps up with the log."""
         log.info("transferring leadership", why=why)
         try:
             self._core.transfer_leadership(to)

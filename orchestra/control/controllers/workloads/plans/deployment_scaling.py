@@ -9,7 +9,7 @@ its size is above 0. `wanted_replicas` returns an object's spec.replicas.
 spec.replicas as DESIRED_REPLICAS, and that plus maxSurge as MAX_REPLICAS. `annotated_number` reads one.
 
 A ReplicaSet's available pods are counted only up to its size, because its status may still include pods that
-an earlier step has scaled away.
+an earlier reconcile has scaled away.
 
 Source: Kubernetes' pkg/controller/deployment (rolling.go, sync.go, util/deployment_util.go).
 """
