@@ -1,4 +1,4 @@
-"""Transfers leadership away from a master that no node can reach directly.
+"""Transfers leadership away from a master (a control plane server) that no node can reach directly.
 
 The leader is the elected master that runs the controllers. Each node's agent (its kubelet) keeps a connection
 to it, called a session. An agent that cannot reach the leader connects to another master, which relays its
@@ -37,7 +37,8 @@ async def transfer_when_unreachable(hub: AgentHub, members: Members) -> None:
         checks = checks + 1 if relays else 0
         if checks < _CHECKS_REQUIRED:
             continue
-        # The busiest relay is tried first. If the transfer fails, the next check tries the next relay.
+        # The master that relays the most sessions is first. If the transfer fails, the next check tries the
+        # next master in the list.
         successor = relays[(checks - _CHECKS_REQUIRED) % len(relays)]
         log.warning("no node reaches this master: transferring leadership", to=successor)
         try:

@@ -55,8 +55,8 @@ class PodRegistry:
         # The workers whose pods have ended and may be packed, in the order in which that was noticed.
         self._ended: dict[str, PodWorker] = {}
         self._packed: dict[str, PackedPod] = {}
-        # The name of the supervisor's task for each pod's latest worker. An unpacked worker gets a name with
-        # a serial number, because the task of the packed worker may still be stopping.
+        # The name of the supervisor's task for each pod's latest worker. A rebuilt worker gets a name with a
+        # serial number, because the task of the pod's previous worker may still be stopping.
         self._task_names: dict[str, str] = {}
         self._serials = itertools.count()
         # Set when a pod is removed.
@@ -81,7 +81,7 @@ class PodRegistry:
         surplus = min(len(self._ended) - ENDED_WORKERS_MAX, _PACKED_AT_ONCE)
         for uid, worker in list(itertools.islice(self._ended.items(), max(0, surplus))):
             if worker.state.deleted or is_static(worker.pod):
-                # These pods are never packed.
+                # A static pod is never packed, nor is a pod that is being deleted. Both keep their workers.
                 del self._ended[uid]
             elif worker.is_idle:  # It has neither queued messages nor background tasks.
                 from orchestra_agent.pods.packed import PackedPod

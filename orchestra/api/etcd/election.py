@@ -4,8 +4,8 @@ It has nothing to do with the Raft leader. Each candidate creates the key NAME/L
 with the oldest key leads. `concurrency.py` has the parts that it shares with the Lock service.
 
 A `Txn` takes the comparisons, the operations for success, and the operations for failure. `created_at`
-compares a key's create revision, which is 0 if the key does not exist. `as_unknown_errors` gives the store's
-refusals the gRPC code UNKNOWN, as etcd does in this service.
+compares a key's create revision, which is 0 if the key does not exist. If the store refuses a request, such
+as a put with an unknown lease, `as_unknown_errors` reports that with the gRPC code UNKNOWN, as etcd does.
 """
 
 from orchestra.aio.rpc.contract import Context
@@ -38,8 +38,8 @@ class ElectionService:
     """Implements the Election service. Its methods raise EtcdError and the store's errors."""
 
     def __init__(self, backend: Backend, headers: HeaderFactory, rng: RandomBits) -> None:
-        # `backend` is this master's member of the replicated store, `headers` builds the ResponseHeader of
-        # each response, and `rng` generates the ids of leases.
+        # `backend` is this server's member of the Raft group, with its replica of the key-value store.
+        # `headers` builds the ResponseHeader of each response, and `rng` generates the ids of leases.
         self._rng = rng
         self._store = backend.store
         self._headers = headers
@@ -91,7 +91,7 @@ class ElectionService:
         )
 
     async def resign(self, request: pb.ResignRequest) -> pb.ResignResponse:
-        """Does nothing if the caller is no longer the leader."""
+        """Deletes the leader's key. Does nothing if that key is gone, or has been created again since."""
         if not request.HasField("leader"):
             raise EtcdError(MISSING_LEADER_KEY)
         leader = request.leader

@@ -23,7 +23,7 @@ from orchestra.store.objects import ObjectStore
 class ObjectWrites:
     """Writes objects for callers of etcd's API. The methods take keys under /registry/, and raise ApiError.
 
-    gate: the master's access control, which also has the encryption keys.
+    gate: the API server's access control, which also has the keys for encryption at rest.
     objects: the ObjectStore that serves API requests, including the admission plugins that check the caller.
     """
 
@@ -67,7 +67,10 @@ class ObjectWrites:
         return int(written.metadata.resourceVersion)
 
     async def delete(self, key: bytes) -> bool:
-        """Deletes the object. Returns whether it is gone, which finalizers or a grace period can delay."""
+        """Deletes the object. Returns whether this call has removed it from the store.
+
+        It returns False if the object does not exist, or if finalizers or a grace period delay its removal.
+        """
         target = right_to("delete", key)
         try:
             _, is_removed = await self._objects.delete(

@@ -1,7 +1,7 @@
 """Collects the problems of applications and sites (served host names) for `orchestra doctor`.
 
 `orchestra doctor` checks this machine and the cluster, and prints *findings*: faults, each with a `remedy`
-that says what to do. An application is a top-level workload, such as a Deployment, or a pod without one.
+that says what to do. An application is a top-level workload, such as a Deployment, or a standalone pod.
 
 This module makes the same requests as the dashboard, to the leader (the master that runs the controllers):
 first for the overview (`summary`), which lists the problems, and then for the chain of causes of each problem
@@ -40,7 +40,7 @@ async def problem_findings(session: Session, on_skipped: Callable[[str], None]) 
         summary = await session.client.summary(namespace, problems=_PROBLEMS_MAX)
         where = "" if "pods" in summary.hidden else f" outside the namespace {namespace}"
         on_skipped(f"applications and sites{where} (your role does not allow it)")
-    # `bad_sites` is the number of sites with problems. An older leader leaves it unset.
+    # `bad_sites` is the number of sites with problems. An older version of Orchestra leaves it unset.
     if not summary.HasField("bad_sites"):
         on_skipped("sites and their certificates (the leading master is too old to check them)")
     if len(summary.problems) == _PROBLEMS_MAX:

@@ -52,7 +52,8 @@ class PodClaims:
     """Computes the VolumeNeeds of pods from the volume informers and the view, and changes neither.
 
     Without `space`, it builds a tracker from the objects in `caches`. Such a tracker knows the nodes' disk
-    sizes, but has no measurements of free space and no CSI objects until the caller adds them.
+    sizes, but has no measurements of free space, CSIDrivers or CSIStorageCapacities until the caller adds
+    them.
     """
 
     def __init__(self, caches: VolumeCaches, view: ClusterView, space: CapacityTracker | None = None) -> None:
@@ -63,7 +64,10 @@ class PodClaims:
         self._view = view
 
     def needs(self, pod: core.Pod) -> VolumeNeeds:
-        """Returns the constraints for a pod. The pod itself must not be on any node of the view."""
+        """Returns the constraints for a pod.
+
+        The pod must not be on any node of the view, or it would count as another user of its own claims.
+        """
         needs = VolumeNeeds()
         for name in volumes.claim_names(pod):
             claim = self._caches.claims.get(pod.metadata.namespace, name)
@@ -115,7 +119,7 @@ class PodClaims:
     def _add_sharing(
         self, needs: VolumeNeeds, claim: storage.PersistentVolumeClaim, *, is_bound: bool
     ) -> str:
-        """Keeps the pod on the node of the claim's other pods, where the access modes demand it.
+        """Restricts the pod to the node of the claim's other pods, if the access modes demand it.
 
         Pods must also share a node while their claim has no volume yet. Returns why the pod cannot use the
         claim at all, or "".
@@ -133,7 +137,7 @@ class PodClaims:
         return ""
 
     def _add_unreserved(self, needs: VolumeNeeds, claims: list[storage.PersistentVolumeClaim]) -> None:
-        """Adds the constraints of the unbound claims for which no volume is reserved."""
+        """Adds the constraints of the unbound claims for which `_reserved_volumes` finds no volume."""
         claim_options = [self._options_of(needs, claim) for claim in claims]
         with_volumes = set()
         with_space = set()
@@ -175,7 +179,7 @@ class PodClaims:
 
     def _has_room(self, needs: VolumeNeeds, claim_options: Sequence["_ClaimOptions"], node: NodeView) -> bool:
         """Whether a node has space for all these new volumes. A full disk is added to `needs.refused`."""
-        # By folder: (whether any of its claims reserves its size, the total size in bytes).
+        # By folder: (whether `_ClaimOptions.reserves` is set for any of its claims, the total size in bytes).
         wanted: dict[str, tuple[bool, int]] = {}
         for options in claim_options:
             # A claim that is assumed on this node is counted already, and a provisioner may be using its

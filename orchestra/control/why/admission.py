@@ -39,7 +39,7 @@ def is_denied(error: ApiError) -> bool:
 
 
 def validate_locally(obj: ObjectT) -> ObjectT:
-    """Defaults and validates a new object as the API would, without calling a master. Raises: Invalid."""
+    """Defaults and validates a new object as the API would, without sending a request. Raises: Invalid."""
     prepared = prepare_create(
         with_defaults(obj), now_ns=0, uid=f"new/{kinds.name_of(obj)}", name_suffix="xxxxx"
     )

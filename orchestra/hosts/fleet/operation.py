@@ -4,7 +4,7 @@ A "fleet" is a set of hosts that Orchestra manages over SSH. Every fleet command
 runs its steps through it, so that one failing host does not abort the work on the others.
 
 An `InventoryHost` is a machine as the fleet's list of hosts describes it, and a `RemoteHost` runs commands on
-it. Its `name` is its node's name, and its `display_name` is its SSH target.
+it. A RemoteHost's `name` is its node's name, and its `display_name` is its SSH target.
 """
 
 import asyncio

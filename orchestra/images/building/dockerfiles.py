@@ -39,7 +39,7 @@ class Builder(NamedTuple):
 
     name: str
     path: str
-    # Whether it is docker with BuildKit's plugin.
+    # Whether it is docker with the buildx plugin, which builds with BuildKit.
     has_buildx: bool = False
 
 
@@ -90,8 +90,8 @@ class DockerfileBuild:
         self._folder = self._dockerfile.parent
         self._ignore = self._ignore_file()
         self._options = self._file_options()
-        # A build without a Dockerfile leaves out .env files automatically. Users may rely on that, so warn
-        # them that this build does not.
+        # When `orchestra push` packs a folder without a Dockerfile, it leaves out .env files. Users may rely
+        # on that, so warn them that this build does not.
         env_files = sorted(
             name
             for name in os.listdir(self._folder)
@@ -151,7 +151,8 @@ class DockerfileBuild:
 
     async def image_for(self, platform: Platform) -> ImageTree:
         """Builds the image for one platform, and shows what the builder prints. Raises: OrchestraError."""
-        # After `FROM scratch`, podman 4 and its buildah take another platform's image from their cache.
+        # After `FROM scratch`, podman 4 and its buildah may take another platform's image from their cache.
+        # So an image with the wrong architecture is built once more, without the cache.
         for extra_options in ((), ("--no-cache",)):
             image = await self._build(platform, extra_options)
             # `member` reads a key of a JSON object, and checks the type of its value.

@@ -190,7 +190,8 @@ def lookup(mapping: Mapping[Any, Any], key: Any) -> Any:
     if kind_of(key) in ("list", "map"):
         return ABSENT
     value = mapping.get(key, ABSENT)
-    # In Python `True == 1`, but in CEL they are different keys. The first key shows which the map uses.
+    # In Python `True == 1`, but in CEL they are different keys. The map's first key shows whether its keys
+    # are booleans.
     if value is not ABSENT and isinstance(next(iter(mapping)), bool) != isinstance(key, bool):
         return ABSENT
     return value
@@ -260,8 +261,8 @@ def equal_maps(run: EvalRun, left: Mapping[Any, Any], right: Mapping[Any, Any]) 
 def contains(run: EvalRun, items: Sequence[Any], value: Any) -> bool:
     """Whether a list has an item that equals the value."""
     if type(value) is str and type(items) is list:
-        # Python's own search is fast: one unit of work for 16 items, and one more for them for every 128
-        # characters of the string.
+        # Python's own search is fast, so an item is only 1/16 of a unit of work, plus another 1/16 for every
+        # 128 characters of `value`.
         run.charge_work(len(items) * (1 + (len(value) >> 7)) >> 4)
         return value in items
     return index_of(run, items, value) >= 0

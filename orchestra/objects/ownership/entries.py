@@ -127,7 +127,10 @@ def release_changed_fields(
 
 
 def cap_update_entries(entries: Entries) -> Entries:
-    """Merges the oldest Update entries of each API version, until no more than UPDATES_MAX are left."""
+    """Merges the oldest Update entries until no more than UPDATES_MAX are left.
+
+    Only entries of the same API version are merged, so more can remain if there are more versions than that.
+    """
     if len(entries) <= UPDATES_MAX:
         return entries
     result = dict(entries)

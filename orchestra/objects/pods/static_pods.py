@@ -10,7 +10,8 @@ from typing import Final
 
 from orchestra.pb import core
 
-# The annotations of a static pod: the hash of its manifest, and its source, which is FROM_FILE.
+# The annotations of a static pod: the hash of its manifest, and its source. The source is always FROM_FILE,
+# even for the proxy's pods.
 HASH: Final = "kubernetes.io/config.hash"
 SOURCE: Final = "kubernetes.io/config.source"
 FROM_FILE: Final = "file"
@@ -18,8 +19,8 @@ FROM_FILE: Final = "file"
 MIRROR: Final = "kubernetes.io/config.mirror"
 # The UID prefix of the ingress proxy's pods. No pod from the API or from a file has such a UID.
 PROXY_UID: Final = "proxy"
-# The name prefixes of those pods. The relay runs only on a node whose agent is not root and whose pods have
-# their own network. There it passes connections from the host's network to the proxy.
+# The name prefixes of those pods: the proxy itself, and a relay that passes connections from the host's
+# network to it. The relay runs only on a node whose agent is not root and whose pods have their own network.
 PROXY = "orchestra-proxy"
 RELAY = "orchestra-relay"
 _NAME_MAX: Final = 253

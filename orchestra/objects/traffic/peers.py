@@ -127,8 +127,8 @@ def proxy_and_dns_endpoints(node: core.Node) -> Iterator[TrafficEndpoint]:
     """Yields the endpoints of a node's proxy and DNS server, running or not, if the node has a pod range."""
     name = node.metadata.name
     ranges = [ip_network(each, strict=False) for each in node.spec.podCIDRs]
-    # A smaller range has no host address. The DNS server has a range's first host address, `own[1]`, and the
-    # proxy has its last address.
+    # In each pod range, the DNS server has the first host address and the proxy has the last address. A range
+    # of one or two addresses is too small for that.
     if ranges := [each for each in ranges if each.num_addresses > 2]:
         yield replace(
             PROXY_ENDPOINT, name=name, node=name, addresses=tuple(str(proxy_address(own)) for own in ranges)

@@ -13,7 +13,8 @@ from orchestra_agent.images.puller import overlay
 
 # These prefixes include overlayfs' own attributes, with which a layer could expose files outside itself.
 _FORBIDDEN_PREFIXES: Final = (b"trusted.", b"user.overlay.")
-# These attributes grant permissions, so a failure to set them is an error. All others are best effort.
+# These attributes grant permissions, so a failure to set them is an error, unless the file system does not
+# support them. All others are best effort.
 _PERMISSION_ATTRIBUTES: Final = (
     b"security.capability",
     b"system.posix_acl_access",

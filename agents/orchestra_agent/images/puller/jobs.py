@@ -1,7 +1,7 @@
 """The main loop of the puller, the agent's child process that downloads and unpacks images.
 
 The images are kept in the *store*, a directory on the node. It has a folder for each unpacked layer, and for
-each image a *record*: a folder with its metadata.
+each image a *record*: a folder with its metadata. The *masters* are the cluster's control plane servers.
 
 The agent (`images/puller_process.py`) sends requests to standard input and reads replies from standard
 output. Each is a line of JSON, whose key `job` has the number of the job. There are two kinds of job.
@@ -15,17 +15,18 @@ A *pull* takes these steps:
    forbids them, and accepts only a *pushed folder*: an image of `orchestra push` without a base image, which
    runs on the node's own files.
 2. The puller resolves the name, and replies with the image's `id` and its `parts`: the names of its files
-   and folders in the store. If the flags leave no image, there is no `id`; `unanswered` then has the error if
-   the masters could not be asked.
+   and folders in the store. If the registry shows that `known` is still current, `parts` is empty and the
+   pull ends. If one of the flags is set and the masters have no acceptable image, there is no `id`. With
+   `only_folders`, `unanswered` has the error if the masters could not be asked.
 3. If the agent lacks the image, it protects the parts from garbage collection, and sends `peers`: the URLs of
    other nodes that have the layers. The puller downloads the layers, and sends `progress` meanwhile.
 
 A *flatten* job merges the layer directories in `flatten` into one tree. It puts that into the folder named
 `key`, in the store's directory `flat`.
 
-Each request also has the node's disk eviction `thresholds`. A job's last reply is empty on success. On
-failure it has `error`, and `is_full` if the disk is full. The agent ends every job with `cancel`, even a
-finished one.
+Each request also has the node's disk eviction `thresholds`: the bytes and the inodes that must stay free. A
+job's last reply is empty on success. On failure it has `error`, and `is_full` if the disk is full. The agent
+ends every job with `cancel`, even a finished one.
 """
 
 import asyncio

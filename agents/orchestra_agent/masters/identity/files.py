@@ -1,6 +1,7 @@
 """Stores the node's TLS credentials in the folder `identity` of the agent's data directory.
 
     node.key     the node's private key, as PEM
+    next.key     a new private key, which replaces node.key once the node has joined with it
     node.crt     the node's client certificate, as PEM
     ca.crt       the cluster's certificate authorities, as PEM
     state.json   a `JoinState`. It is written last, so without it the node has not joined a cluster.
@@ -28,7 +29,8 @@ class JoinState(NamedTuple):
     # The node's name.
     name: str = ""
     # The id of the join token that was used. Without a token, the comma-separated addresses of the masters
-    # that the agent was configured with. A different value shows that the user wants the node to join again.
+    # that the agent was configured with. If the agent's current settings give a different value, the user
+    # wants the node to join again.
     joined_by: str = ""
     # The `version` of the Certificate message that the masters last issued. It changes whenever the cluster's
     # certificate authorities do.

@@ -181,8 +181,9 @@ class ProxiedConnection:
         self._unanswered: Address | None = None
         # The task that finds an endpoint. It stays None if the proxy has refused the connection.
         self._task: asyncio.Task[None] | None = None
-        # The side that last received data: since the last call of `is_idle`, and up to that call.
+        # The side that last received data, or None if neither has since the last call of `is_idle`.
         self.sender: ProxySide | None = None
+        # The side that last received data before that call.
         self._last_sender: ProxySide | None = None
 
     def accepted(self) -> None:
@@ -229,8 +230,9 @@ class ProxiedConnection:
             if address is None:
                 # There is no endpoint, or none accepts. A restarting program may accept again without any
                 # change to the EndpointSlices, so all endpoints are retried after a pause.
-                # `may_be_asleep` means that the Service is known only from the node's disk, and may have been
-                # scaled to zero since. The client then waits for up to HOLD_SECONDS.
+                # `may_be_asleep` means that the Service can scale to zero, and that the agent has only its
+                # saved copy from the node's disk, which the control plane has not confirmed yet. The Service
+                # may have been scaled to zero since, so the client waits for up to HOLD_SECONDS.
                 if self._balancer.may_be_asleep and now < accepted_at + HOLD_SECONDS:
                     started_at = now
                 wait_s = min(started_at + max_wait_s - now, _RETRY_S if tried else _WAIT_FOR_ENDPOINT_S)

@@ -1,9 +1,9 @@
 """Reads the cumulative counters of the node, its pods and their containers, when a master requests them.
 
-`metering.py` calls `read_counters`. The masters turn the result into the kubelet's monitoring endpoints,
-such as /stats/summary and /metrics/cadvisor. Each `Counters` message describes the node, a pod, a container
-or a network interface; metrics_v1.proto defines the keys of its values. A value that this machine does not
-count is left out.
+`metering.py` calls `read_counters`. The masters (the control plane servers) turn the result into the
+kubelet's monitoring endpoints, such as /stats/summary and /metrics/cadvisor. Each `Counters` message
+describes the node, a pod, a container or a network interface; metrics_v1.proto defines the keys of its
+values. A value that this machine does not count is left out.
 
 A *worker* is the object that runs one pod on this node. `WorkerContext` has what all workers share, such as
 the container runtime. `read` returns the text of a file, or "" if the file cannot be read.
@@ -83,15 +83,16 @@ async def read_counters(
 ) -> list[Counters]:
     """Returns the counters, with those of the node first. Raises: RuntimeFailure.
 
-    `detail` TOTALS gives only totals. COUNTERS adds the cgroups' statistics, disk usage and network
-    interfaces. SUMMARY also adds the system containers and the pods' ephemeral storage.
+    `detail` TOTALS gives the node's counters, and the CPU time, memory and number of processes of each pod
+    and container. COUNTERS adds the cgroups' statistics, disk usage and network interfaces. SUMMARY also adds
+    the system containers and the pods' ephemeral storage.
     """
     is_brief = detail == TOTALS
     # The usage of each running container by the runtime's name for it, and of each pod by its uid.
     usage = await context.runtime.stats()
     found = [Counters(values=_node_counters(context.settings.data_dir))]
-    # The input of `_add_details`: a message to fill in, its cgroup's name, and the folders to measure, by the
-    # prefix of their keys.
+    # The input of `_add_details`: a message to fill in, its cgroup's name, and the folders to measure. The
+    # disk usage of the folder under "logs", for example, becomes the values "logs_bytes" and "logs_inodes".
     details: list[tuple[Counters, str, Mapping[str, Path]]] = []
     # The counters and the directory of each running pod.
     directories: list[tuple[Counters, PodDirectory]] = []
@@ -104,7 +105,7 @@ async def read_counters(
         for state in worker.state.containers:
             # `state.plan` has the container's settings from the manifest.
             name = state.plan.name
-            # The number of the container's current start.
+            # 1 for the container's first start, and one more for each restart.
             run = state.run
             runtime_name = worker.runner.name(name, run)
             if (used := usage.get(runtime_name)) is not None:

@@ -1,9 +1,11 @@
 """Serves the master's `CopyCommand`s, which move, replicate and back up local PersistentVolumes.
 
-`dispatcher.py` calls `run_command`. It waits until the command is safe according to the node's own view of
-the volume, and then runs it in a child process, the *copier* (`volumes/copier`). It relays the copy's data
-between the copier and the master's gRPC stream (a `StreamCall`). That view is the `VolumeCatalog`: the
-volumes that the master has sent, each with its `users`, which are the pods that may have it open.
+The master is the control plane server. The node's `VolumeCatalog` has the volumes that the master has sent,
+each with its `users`, which are the pods that may have it open.
+
+`dispatcher.py` calls `run_command`. It waits until the command is safe according to that catalog, and then
+runs it in a child process, the *copier* (`volumes/copier`). It relays the copy's data between the copier and
+the master's gRPC stream (a `StreamCall`).
 
 A volume's *home* is its directory on the node, in which the folder `data` is what pods mount. A volume is *on
 hold* while an annotation keeps new pods from using it, as during a move.
@@ -85,7 +87,7 @@ async def _until_safe(command: CopyCommand, catalog: VolumeCatalog, node: str) -
 async def _until_stopped(catalog: VolumeCatalog, volume: str) -> None:
     """Waits for the volume's pods that the master no longer lists, such as force-deleted ones, to stop.
 
-    The master does not know that they still write, and would take this copy for the final one.
+    The master does not know that they still write, and would assume that this copy has all of their writes.
     """
     try:
         async with asyncio.timeout(_WAIT_S):
@@ -97,7 +99,8 @@ async def _until_stopped(catalog: VolumeCatalog, volume: str) -> None:
 def _make_home(home: Path, data_dir: Path) -> None:
     """Makes a volume's directory.
 
-    A parent folder that a storage class names is not made, because its disk may not be mounted.
+    It makes the parent folder only if that is the default one in `data_dir`. If the StorageClass names
+    another parent, that must exist already, because its disk may not be mounted.
     """
     if home.parent == data_dir / volumes.VOLUMES_FOLDER:
         home.parent.mkdir(DATA_DIR_MODE, exist_ok=True)

@@ -1,6 +1,6 @@
 """The REST handler of `nodes/proxy`: emulates a kubelet's endpoints, and proxies to a node's other ports.
 
-Orchestra's node agent replaces the kubelet, but listens on no port. So the master asks the agent for its
+Orchestra's node agent replaces the kubelet, but listens on no port. So the API server asks the agent for its
 measurements, and renders the kubelet's pages, such as /metrics/cadvisor and /stats/summary, itself.
 `assembly.py` registers the handler.
 """
@@ -27,7 +27,7 @@ from orchestra.store.objects import ObjectStore
 _KUBELET_PORT: Final = "10250"
 # For each page, the level of detail that the agent is asked for. HEALTH only checks that the agent is
 # connected, and EXPOSITION gets the agent's own metrics as finished text in Prometheus' format. TOTALS has
-# the counters of CPU time and memory, COUNTERS has all counters, and SUMMARY adds the rates.
+# the counters of CPU time and memory, COUNTERS has all counters, and SUMMARY adds the current CPU usage.
 _DETAIL_BY_PAGE: Final = {
     "healthz": metrics.HEALTH,
     "metrics": metrics.EXPOSITION,
@@ -57,7 +57,7 @@ class NodeProxy:
 
         Returns None if the response has already been streamed to the client.
         """
-        # `call.target` is what the URL path names. That name has the form [SCHEME:]NODE[:PORT].
+        # `call.target` is the parsed URL path. Its `name` has the form [SCHEME:]NODE[:PORT].
         target = parse_target(call.target.name)
         page = call.target.path_suffix.strip("/")
         node = await self._objects.get(NODE, "", target.name)

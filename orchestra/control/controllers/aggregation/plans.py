@@ -41,7 +41,7 @@ def verdict_from_cluster_state(
 ) -> AvailabilityVerdict | None:
     """Returns the verdict that follows from the APIService, its Service and the Service's EndpointSlices.
 
-    Returns None if these are in order, so that a discovery request to the server has to decide.
+    Returns None if these are in order, so that a discovery request to the extension API server has to decide.
     """
     if not api.spec.HasField("service"):
         # An APIService without a Service is "local": the API server serves it itself.

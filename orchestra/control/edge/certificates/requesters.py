@@ -1,13 +1,17 @@
 """Indexes Ingresses and Gateways by the TLS Secrets that they request, and decides who owns each host name.
 
-Only one namespace, the host's owner, gets a certificate for a host. That is the first namespace with an
-Ingress, a Gateway or a route that has the host, for as long as it does. The owners are persisted as records
-(`acme_state.py`), so they survive when another master takes over the controllers. A record has the namespace
-in `text`, and expires at `keep`. `controllers.py` fills the index, and `issuer.py` and `status.py` read it.
+Only one namespace, the host's owner, gets a certificate for a host. That is the first namespace to name the
+host in an Ingress, a Gateway or a route, for as long as it keeps naming it. `controllers.py` fills the index,
+and `issuer.py` and `status.py` read it.
+
+The owners are persisted as records (`acme_state.py`), so they survive when another master takes over the
+controllers. The parameter `owners` has these records by key, which is the host, or _WILDCARD_PREFIX plus the
+host for a wildcard. A record has the namespace in `text`, and expires at the Unix time `keep`.
 
 `DesiredCertificates` is what one object requests. `secrets` has the hosts for each Secret's name, and
-`named_hosts` has all of the object's hosts, even those without a certificate. `issuer` is "" if it requests
-nothing, and `problems` has the errors in the object. The `parent_wildcard` of "a.b.c" is "*.b.c".
+`named_hosts` has all of the object's hosts, even those without a certificate. `issuer` selects the
+certificate authority, and is "" if the object requests nothing. `problems` has the errors in the object.
+The `parent_wildcard` of "a.b.c" is "*.b.c".
 """
 
 import itertools
@@ -28,7 +32,7 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.network.https import RETRY, STATUS_ANNOTATION
 from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE
 
-# The record of a host's owner never expires. It is deleted when no object names the host.
+# 100 years, so that an owner's record does not expire. `owner_changes` deletes the obsolete ones instead.
 _OWNER_RECORD_SECONDS: Final = 36500 * DAY
 # The prefix of the key of a wildcard's record, which exists only once the wildcard is granted a certificate.
 _WILDCARD_PREFIX: Final = "issued/"
@@ -139,13 +143,14 @@ class RequesterIndex:
     def _namespaces_naming(self, host: str, namespace: str) -> Iterator[tuple[_Since, str]]:
         """Yields (since when, namespace) for each object that names a host.
 
-        An HTTPRoute or a GRPCRoute names the host on behalf of its Gateway's namespace. The routes of
-        `namespace` itself are left out.
+        An HTTPRoute or a GRPCRoute names the host on behalf of its Gateway's namespace. Routes that are in
+        `namespace` are left out, so that its own route on another namespace's Gateway does not count against
+        it.
         """
         for ref, since in self._objects_by_host.get(host, {}).items():
             yield since, ref.namespace
-        # `front` is a listening port, which for a Gateway is named NAMESPACE/GATEWAY/PORT. `source` is the
-        # object that defines the rules, as KIND/NAMESPACE/NAME.
+        # `front` is the name of a listening port, which for a Gateway is NAMESPACE/GATEWAY/PORT. `source` is
+        # the object that defines the rules, as KIND/NAMESPACE/NAME.
         for front, created, source in self._table.sources_of(host):
             if front.count("/") == 2 and "Route/" in source and source.split("/")[1] != namespace:
                 yield (created, 0), front.partition("/")[0]
@@ -173,9 +178,13 @@ class RequesterIndex:
         return owner or min(self._namespaces_naming(host, namespace))[1]
 
     def _wildcard_owner(self, wildcard: str, namespace: str, owners: Records) -> str:
-        """A wildcard is refused if another namespace names a host below it, unless it was issued before."""
+        """Returns the namespace that owns a wildcard, or one that keeps `namespace` from getting it.
+
+        Until the wildcard is issued, any other namespace that names a host below it is such a competitor.
+        """
         if namespace == SYSTEM_NAMESPACE:
-            # Any user who can read the Secrets of kube-system also has the private key of the cluster's CA.
+            # kube-system gets any wildcard. A user who can read its Secrets has the private key of the
+            # cluster's CA anyway.
             return namespace
         below = sorted(
             {*self._hosts_by_wildcard.get(wildcard, ()), *self._table.hosts_below(wildcard)} - {wildcard}
@@ -192,10 +201,10 @@ class RequesterIndex:
     def owner_changes(
         self, namespace: str, found: Mapping[str, str], issued: Set[str], owners: Records, now: int
     ) -> RecordChanges:
-        """Returns the changes that record new owners, along with the deletion of obsolete records.
+        """Returns the changes that record new owners. In the result, None deletes a record.
 
+        If there is a new owner, it also deletes the records of the hosts that no Ingress or Gateway names.
         found: the owner of each host. issued: the hosts for which `namespace` gets a certificate.
-        In the result, None deletes a record.
         """
         wanted = {host: owner for host, owner in found.items() if not host.startswith("*.")}
         if namespace != SYSTEM_NAMESPACE:

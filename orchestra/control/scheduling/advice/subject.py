@@ -3,7 +3,7 @@
 That command explains why a pod gets no node, and which change would help. `orchestra.control.why` builds a
 subject from the cluster or from a manifest, and `simulation.py` schedules its pods in the order of `steps`,
 which imitates the workload's controller. A "draft" is a pod or a PersistentVolumeClaim that does not exist
-yet, and was built from a template for the simulation.
+yet, and was built from a template for the simulation. A pod "leaves" when the rollout deletes it.
 """
 
 from collections.abc import Callable, Iterator, Sequence

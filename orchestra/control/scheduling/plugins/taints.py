@@ -35,7 +35,7 @@ class TaintToleration:
         if not any(by_count):
             # Every node has the count 0, so none is preferred. Nodes that a result leaves out score 0.
             return {}
-        # The highest count among those of these nodes that have room for the pod.
+        # `value_range` returns the lowest and the highest count. It ignores nodes without room for the pod.
         _, highest = candidates.value_range({count: group & nodes for count, group in by_count.items()})
         # `map_values` converts the keys from counts to points.
         return map_values(by_count, lambda count: MAX_SCORE - MAX_SCORE * count // highest) if highest else {}

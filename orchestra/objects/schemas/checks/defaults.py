@@ -5,7 +5,7 @@ schema of a value. An "embedded resource" is a value with `x-kubernetes-embedded
 limits the work of one validation, in steps. A "fault" is a validation error that is not yet formatted.
 
 A `Validator` checks a value against its schema, and a `RuleRunner` evaluates the CEL rules. Each takes a
-`ChangeDetector`, which compares values with those before an update.
+`ChangeDetector`, which compares a value with its old value and caches the results.
 """
 
 from typing import Any
@@ -37,7 +37,7 @@ def check_defaults(
     from that resource. Otherwise it is empty.
     """
     if node.default is not None:
-        # An estimate of the steps below. `default_weight` is about the number of JSON values in the default.
+        # The estimated cost of checking this default. `default_weight` is about its number of JSON values.
         budget.spend(20 + 4 * node.default_weight)
         errors_before = len(errors.violations)
         if metadata_path:
@@ -90,7 +90,10 @@ def _check_no_unknown_fields(errors: FieldErrors, node: SchemaNode, path: str) -
 
 
 def _is_in_metadata(node: SchemaNode | None, path: Path) -> bool:
-    """Whether a path in a default leads into the metadata of an embedded resource."""
+    """Whether a path in a default leads into the metadata of an embedded resource.
+
+    `path` is a flat tuple of keys and list indexes, of which the first is "default".
+    """
     for step in path[1:]:
         if node is None or (node.is_embedded_resource and step == "metadata"):
             return node is not None

@@ -2,8 +2,9 @@
 
 Orchestra has no Windows nodes. The rules exist so that it accepts and rejects the same pods as Kubernetes.
 
-`with_kubernetes_path` is for an error that Kubernetes reports at another field path. REST clients get that
-path. Orchestra's command line uses ours, which leads to the offending value, to show its line in a manifest.
+`with_kubernetes_path(path, kubernetes_path)` is for an error that Kubernetes reports at another field path.
+REST clients get `kubernetes_path`. Orchestra's command line uses `path`, which leads to the offending value,
+to show its line in a manifest.
 
 Source: Kubernetes' validateOS, validateWindows and validateWindowsSecurityContextOptions.
 """

@@ -9,8 +9,12 @@ selectableFields of custom objects, or None. Its `keys` returns the start and th
 requires of a field. A `BulkFilter` applies a Filter to many stored objects, and decodes almost none of them.
 
 A `ListPosition` is the content of a continue token: the list's key prefix, the next key, the revision, and
-the time of the first page. A token that expires by age is "aged" TOKEN_SECONDS after that time.
-`store.unguarded` is the plain key-value store.
+the time of the first page. The revision NEWEST (-1) means whichever is the newest when the page is read. A
+first page normally has it, and so does the token that the client gets with the error for an expired token.
+If the caller passes `now`, a token is "aged", and expires, TOKEN_SECONDS after the first page.
+
+A `GuardedStore` wraps the key-value store, `store.unguarded`. It adds deadlines, and comparisons that make
+the writes of a deposed leader fail.
 """
 
 import asyncio
@@ -190,7 +194,7 @@ class ObjectLister:
         """Returns whether the store is past the revision of an aged token, and advances it if necessary.
 
         A client whose token has expired relies on getting a newer revision when it lists again. Kubernetes
-        guarantees that by writing a key every five minutes. Orchestra writes an empty key only for such a
+        guarantees that by writing a key every five minutes. Orchestra writes _REVISION_KEY only for such a
         client, and no more often than that.
         """
         if await newest_revision(self._store) > revision:
@@ -254,7 +258,7 @@ class ObjectLister:
                 # with a single read of all keys, because each read costs a round trip to the Raft leader.
                 taken = []
                 revision = 0
-                size = 0
+                size = 0  # A range with the limit 0 returns all keys.
                 continue
             start = result.kvs[-1].key + b"\0"
             if object_filter.refine is None:
@@ -309,7 +313,7 @@ class ObjectLister:
 
 
 async def newest_revision(store: GuardedStore) -> int:
-    """Returns the revision of the newest write that any master has acknowledged."""
+    """Returns the revision of the newest write that any API server of the cluster has acknowledged."""
     return (await store.range(Range(_REVISION_KEY, count_only=True))).revision
 
 

@@ -3,8 +3,9 @@
 `writer.py` calls it for JSON patches, merge patches and strategic merge patches. `applying.py` calls it for
 the three-way merge with the last-applied annotation.
 
-`write_options.view`, also called `form`, is the API version of the request, which may differ from the stored
-one. Its `stored` is the Kind in which the store keeps the objects.
+`write_options.view`, also called `form`, is a `Resource`: the kind in the API version of the request, which
+may differ from the stored version. None stands for the stored version. A Resource's `stored` is the Kind in
+which the store keeps the objects, and its `from_stored` and `to_stored` convert an object between the two.
 
 A "strict" write (`write_options.strict`) gets exactly Kubernetes' behaviour and messages. All writes through
 the REST API are strict. Orchestra's own gRPC API is strict only for custom resources, and otherwise uses
@@ -62,7 +63,7 @@ from orchestra.store.objects.scaling import check_scalable, scale_of, with_scale
 if TYPE_CHECKING:
     from orchestra.pb import custom
 
-# The longest last-applied annotation: all annotations together may have 256 KiB.
+# A longer last-applied annotation is shortened, because all annotations together may have only 256 KiB.
 LAST_APPLIED_LENGTH_MAX = 64 * 1024
 # Longer strings are left out of an annotation that would be too long.
 LONG_STRING_LENGTH = 253
@@ -78,9 +79,9 @@ def parse_patch(patch: bytes) -> Any:
 
 
 def read_patch(patch: bytes, patch_type: str) -> tuple[Any, list[str]]:
-    """Parses a patch. Also returns a message for each duplicate field and each unknown field of an operation.
+    """Parses a patch. Also returns a message for each duplicate field.
 
-    Raises: BadRequest.
+    In a JSON patch, each unknown field of an operation gets a message too. Raises: BadRequest.
     """
     paths: list[Path] = []
     body = load_patch(patch, paths)
@@ -181,7 +182,8 @@ def _apply_patch(
     else:
         raise BadRequest(f'unknown patch type "{patch_type}": use one of {", ".join(PATCH_TYPES)}')
     if isinstance(body, dict):
-        # Keeps the meaning of `managedFields: []`, which protobuf cannot tell from a missing list.
+        # `managedFields: []` asks to clear the managed fields. Protobuf cannot tell it from a missing list,
+        # so it becomes `[{}]`, which means the same.
         body = dict(with_explicit_reset(body))
         stated = body.pop("apiVersion", None), body.pop("kind", None)
         _check_type(old, stated, type_, patch_type, write_options)
@@ -345,7 +347,8 @@ def _json(data: Any) -> str:
 
 def _without_long_texts(value: Any) -> Any:
     if isinstance(value, dict):
-        # The schema of a custom kind can have megabytes, and is replaced as a whole.
+        # A CustomResourceDefinition's openAPIV3Schema is left out. It can have megabytes, and an apply
+        # replaces it as a whole.
         return {
             key: ""
             if isinstance(inner, str) and len(inner) > LONG_STRING_LENGTH
@@ -402,7 +405,8 @@ def three_way_merged(
 def _forget_copied_requests(new: ApiObject, current: ApiObject, manifest: Mapping[str, Any]) -> None:
     """Removes resource requests that were only defaulted from limits, if those limits now change.
 
-    `orchestra.objects.workloads.templates` explains why. Requests that the manifest states are kept.
+    Earlier versions of Orchestra stored such requests in pod templates, where they would prevent lowering
+    the limit. Requests that the manifest states are kept.
     """
     template = template_of(new)
     old = template_of(current)

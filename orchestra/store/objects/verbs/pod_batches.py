@@ -98,7 +98,7 @@ class PodSeries:
         return await self._retrier.create(request)
 
     def _copy(self, prototype: _Prototype, uid: str, suffix: str) -> CreateWrite[core.Pod]:
-        # Each replacement has the same length, so the protobuf encoding stays valid.
+        # Each new string is as long as the one that it replaces, so the protobuf encoding stays valid.
         data = prototype.data.replace(prototype.name, prototype.name[: -len(suffix)] + suffix.encode())
         data = data.replace(prototype.uid, uid.encode())
         if prototype.volume:
@@ -110,8 +110,8 @@ class PodSeries:
 
     def _save_prototype(self, request: CreateWrite[core.Pod]) -> None:
         """Makes an admitted pod the prototype, unless its copies could differ from fully admitted pods."""
-        # `is_reviewed` means that webhooks or admission policies have run. A reservation, such as an address,
-        # is a resource that the write acquires, and that a copy could not share.
+        # `is_reviewed` means that webhooks or admission policies have run. `reservations` has the other store
+        # keys that admission has added to this pod's transaction. A copy would be committed without them.
         if request.is_reviewed or request.reservations is not NO_RESERVATIONS or self._template.metadata.name:
             return
         metadata = request.obj.metadata

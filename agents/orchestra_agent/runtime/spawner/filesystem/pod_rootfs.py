@@ -25,10 +25,11 @@ class PodRootfs(Serializable):
 
     names/   files such as /etc/hosts: a layer over the node's files, or mounted one by one in an image.
     shm/     the pod's /dev/shm.
-    layers/  its containers' writable layers, if the disk cannot hold them.
+    layers/  its containers' writable layers, if overlayfs cannot use the disk's file system for them.
     """
 
-    # The name in the state that is handed over at an upgrade of the spawner (see `state`).
+    # At an upgrade, the spawner serializes this object for its new version. That state has the class's former
+    # name, which released versions expect (see `state.py`).
     STATE_NAME = "Shared"
 
     def __init__(self, name: str, path: str) -> None:
