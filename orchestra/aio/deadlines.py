@@ -8,7 +8,7 @@ from types import TracebackType
 
 
 class SharedTimeout:
-    """`with timeout.start():` cancels the block's task after `seconds`, and raises TimeoutError instead."""
+    """`with timeout.start():` cancels the block's task after `seconds`, and the block raises TimeoutError."""
 
     def __init__(self, seconds: float) -> None:
         self._seconds = seconds

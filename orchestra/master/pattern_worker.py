@@ -36,8 +36,8 @@ def compile_and_match(
 ) -> PatternAnswer | None:
     """Compiles a pattern within a memory limit, and finds its first `matches_max` matches in a text. Blocks.
 
-    The answer has RE2's error message or "", the size of the compiled pattern, the CPU time of compiling, and
-    the start and end of each match.
+    The answer has RE2's error message or "", the number of instructions in the compiled pattern, the CPU time
+    of compiling, and the start and end of each match.
 
     Returns None if that takes more than CPU_SECONDS_MAX. Raises: Unavailable if the process does not work.
     """

@@ -28,14 +28,14 @@ from orchestra_agent.pod_model.spec.container_ports import listening_ports
 from orchestra_agent.pods.event_correlator import EventCorrelator
 from orchestra_agent.server.autoscaling.simulated import SimulatedContainer
 
-# The offset of the first pod address in a CIDR. Offset 0 is the network address, and 1 is the node's bridge.
+# The offset of the first pod address in a CIDR. Offset 0 is the network address, and 1 is the node's own.
 _FIRST_HOST = 2
 # The runs of a container are numbered from 1. A simulated container never restarts.
 _FIRST_RUN = 1
 
 
 class SimulatedPods:
-    """The pods that are assigned to one node. They are kept serialized, which takes a third of the memory."""
+    """The pods of one node. They are kept serialized, which takes a third of the memory of parsed ones."""
 
     def __init__(self, node: str, address: str) -> None:
         self._node = node
@@ -57,7 +57,7 @@ class SimulatedPods:
         return [wire.PodReport.FromString(each) for each in self.running.values()]
 
     def start(self, pod: core.Pod, now_ns: int) -> tuple[wire.PodReport, list[core.Event]]:
-        """Makes a pod run and be ready. Returns its report, and the events that its start causes."""
+        """Makes a pod run and be ready. Returns its report, and the Kubernetes Events of its start."""
         metadata = pod.metadata
         seconds = now_ns // NS_PER_SECOND
         uid = metadata.uid
@@ -95,7 +95,7 @@ class SimulatedPods:
                     yield pod, each.name, _FIRST_RUN, ns_of(each.state.running.startedAt)
 
     def _take_address(self, pod: core.Pod) -> str:
-        """Assigns the next free address of the CIDR. Without one, the pod gets the node's address."""
+        """Assigns the next free address of the CIDR. If none is free, the pod gets the node's address."""
         if not self.cidr or pod.spec.hostNetwork:
             return self._address
         network = _network(self.cidr)

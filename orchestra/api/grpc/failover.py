@@ -26,10 +26,10 @@ _WATCH: Final = "/orchestra.api.v1.Objects/Watch"
 
 
 class FailoverGuard:
-    """An AccessGuard that refuses calls during a loss of contact, and otherwise delegates to `guard`.
+    """An AccessGuard that refuses calls while this master is cut off, and otherwise delegates to `guard`.
 
     It runs before the inner guard, because authenticating and authorizing a caller may need the Raft group,
-    too. `contact.problem` describes the loss of contact, and is "" while there is none.
+    too. `contact.problem` says how this master is cut off from the group, and is "" while it is not.
     """
 
     def __init__(self, guard: AccessGuard, contact: GroupContact) -> None:
@@ -73,7 +73,7 @@ class FailoverGuard:
         async def handle(request: Any, context: Context) -> Any:
             if HAS_OTHER_MASTERS not in context.invocation_metadata():
                 return await method.handler(request, context)
-            # This keeps the call's task in the set until the block ends.
+            # This keeps the call's task in `_watches` until the block ends.
             with TrackedCall(self._watches):
                 return await method.handler(request, context)
 

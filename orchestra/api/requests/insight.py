@@ -55,7 +55,7 @@ class Insight:
         return self._objects.clock.wall_ns() / NS_PER_SECOND
 
     async def lead(self, leader: "InsightLeader", interval_seconds: float) -> None:
-        """Serves requests and records history with `leader`, until the leadership ends and cancels this."""
+        """Serves requests and records history with `leader`. It is cancelled when the leadership ends."""
         self._leader = leader
         try:
             await leader.run(interval_seconds)
@@ -63,7 +63,7 @@ class Insight:
             self._leader = None
 
     async def follow(self, leader_changed: Callable[[], Awaitable[None]]) -> None:
-        """Copies the history of whichever master leads, until it is cancelled."""
+        """Copies the history of whichever master leads. It ends only when cancelled."""
         CALLER.set(MasterCaller())
         while True:
             await first_of(self._copy_history(), leader_changed())
@@ -149,7 +149,8 @@ class Insight:
 def _require_master() -> None:
     """Raises Forbidden unless a master calls on its own behalf. Users must not forge the history."""
     # `actor` is the authenticated caller, whose name begins with MASTER_PREFIX if it is a master. `user` is
-    # the user that it impersonates. A master's own calls have the user API_SERVER.
+    # the user for whom it calls, as when it forwards a request. A master's own calls have the user
+    # API_SERVER.
     actor = CALLER.get().actor
     user = CALLER.get().user
     # In a cluster without access control, every caller is UNSECURED, including the masters.

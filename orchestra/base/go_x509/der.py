@@ -1,8 +1,8 @@
 """Reads the ASN.1 elements of a certificate (DER, X.690), exactly as strictly as Go's crypto/x509 does.
 
 Kubernetes is written in Go, and a webhook's certificate that works with it has to work here too. Lengths and
-numbers must have their shortest form. Default values may be encoded explicitly, and a caller may ignore the
-rest of a sequence.
+numbers must have their shortest form. Although DER forbids it, a field may be present with its ASN.1 DEFAULT
+value. A caller may leave the last elements of a sequence unread.
 """
 
 import re
@@ -42,7 +42,8 @@ class Malformed(OrchestraError):
 class DerReader:
     """A cursor in a series of DER elements. `bool(reader)` is True while elements are left.
 
-    `what` names the part of the certificate for error messages. Every method raises `Malformed`.
+    `what` names the part of the certificate for error messages. `enter` and the methods that read raise
+    `Malformed` for invalid data.
     """
 
     def __init__(self, data: bytes, what: str) -> None:

@@ -12,7 +12,7 @@ from typing import Final
 from orchestra.base.go_x509.certificate import Certificate, parse_certificate
 from orchestra.base.go_x509.der import Malformed
 
-# Both markers have a line of their own, and a block with headers is no certificate.
+# Both markers have a line of their own. A block with PEM headers (`Name: value` lines) is no certificate.
 _BLOCK: Final = re.compile(
     rb"^-----BEGIN CERTIFICATE-----[ \t]*\r?\n([A-Za-z0-9+/= \t\r\n]*+)"
     rb"^-----END CERTIFICATE-----[ \t]*(?:\r?\n|\Z)",

@@ -1,9 +1,10 @@
 """Writes the scheduler's decisions to the store, like kube-scheduler's binding cycle.
 
-The Scheduler calls `bind` for a pod that has a node. For any other pod it calls `prepare`, which evicts the
-victims of a preemption, selects the node for unbound PersistentVolumeClaims, or reports that the pod is
-unschedulable. A pod's "key" is its namespace/name. As in kube-scheduler, a pod is "assumed" on a node from
-the decision until the informer shows its binding.
+The Scheduler calls `bind` for a pod that fits on a node without preemption and has no unbound
+PersistentVolumeClaims. For any other pod it calls `prepare`, which evicts the victims of a preemption,
+selects the node for the unbound claims, or reports that the pod is unschedulable. A pod's "key" is its
+namespace/name. As in kube-scheduler, a pod is "assumed" on a node from the decision until the informer shows
+its binding.
 
 The `SchedulerCache` has the scheduling queue, the uid of each pod by its key (`uids`), and the uids of the
 pods that are `assumed` or for which `prepare` is running (`preparing`). Its `release` frees the resources
@@ -57,7 +58,7 @@ class Binder:
     async def bind(self, pod: core.Pod, node: str) -> None:
         """Binds a pod to the node on which it is assumed."""
         key = f"{pod.metadata.namespace}/{pod.metadata.name}"
-        # Lets other tasks run first if this iteration of the event loop has used up its time.
+        # Lets other tasks run first if the CPU time allowed for one iteration of the event loop is used up.
         await yield_if_due()
         try:
             await self._objects.bind(pod.metadata.namespace, pod.metadata.name, pod.metadata.uid, node)
@@ -124,7 +125,7 @@ class Binder:
         await self._report_unschedulable(pod, obstacle, preemption.node)
 
     async def _select_node(self, key: str, claim: storage.PersistentVolumeClaim, node: str) -> None:
-        """Annotates a claim with the node for its volume, for the volume controller. `key` is the pod's."""
+        """Annotates a claim with the node on which to provision its volume. `key` is the pod's."""
         if claim.metadata.annotations.get(SELECTED_NODE) == node:
             return
         changed = copy_of(claim)

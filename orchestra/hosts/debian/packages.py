@@ -1,7 +1,8 @@
 """Parses Debian's formats: package indexes (the file Packages), version numbers and .deb files.
 
 Orchestra uses it to download HAProxy without apt or dpkg. An index has one paragraph of `Name: value` fields
-for each package. The parameter `indexes` maps the URL of each Debian archive to the text of its index.
+for each package. The parameter `indexes` maps the URL of each Debian archive (an apt repository) to the text
+of its index.
 
 Sources: Debian's Policy Manual, chapter 5, and deb(5).
 """
@@ -14,7 +15,7 @@ from typing import NamedTuple
 
 from orchestra.base.errors import OrchestraError
 
-# A .deb file is an ar archive, in which each member has a header of this size.
+# A .deb file has the format of `ar`, in which each member has a header of this size.
 _AR_HEADER_BYTES = 60
 
 

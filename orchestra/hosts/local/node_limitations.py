@@ -61,7 +61,7 @@ def _node_warnings(node: core.Node, why_no_ids: str) -> Iterator[str]:
     for condition in node.status.conditions:
         if condition.type not in _CONSEQUENCES or condition.status == "True":
             continue
-        # The warning above has already given the cause.
+        # The cause `why_no_ids` is left out, because _SINGLE_USER_WARNING has already given it.
         message = condition.message.removesuffix(f": {why_no_ids}")
         sentences = [message]
         # The consequence for the pod network holds only if pods use the host's network instead.
@@ -76,17 +76,18 @@ def _is_pending(node: core.Node, condition: core.NodeCondition, data_dir: Path |
     """Whether a condition is not final yet, because the node has still to try to set up its pod network.
 
     A node tries once it has a pod CIDR. Until then, a new node's message contains NO_RANGE. In a reused data
-    directory, the node still has the condition of the previous run, so outdated messages count too.
+    directory, the node starts with the condition of the previous run. So a condition whose message is no
+    longer true is not final either.
     """
     message_text = condition.message
     if condition.type == POD_NETWORK and USER_LABEL in node.metadata.labels and NO_RANGE not in message_text:
-        # This message says that images which version 0.4.0 has unpacked prevent the use of subordinate ids.
+        # This message says that images which Orchestra 0.4.0 has unpacked prevent the use of subordinate ids.
         # It is outdated if those images are gone. They are recognized by having no recorded uid and gid maps.
         if data_dir is not None and f"images {rootless.PREDATE_IDS_MESSAGE}" in message_text:
             from orchestra_agent.images.layout import ImageStoreLayout
 
             return not ImageStoreLayout(data_dir / node.metadata.name / "images").has_images_without_id_maps
-        # The message is also outdated if it ends with NOT_ROOT, which only version 0.4.0 reported, or if it
+        # The message is also outdated if it ends with NOT_ROOT, which only Orchestra 0.4.0 reported, or if it
         # names a problem of the machine that has been fixed since.
         return message_text.endswith(NOT_ROOT) or rootless.is_problem_fixed(message_text)
     return NO_RANGE in message_text

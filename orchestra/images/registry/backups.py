@@ -2,8 +2,9 @@
 
 The `orchestra snapshot` commands use this. A piece is a blob or a manifest of a container image. A backup
 consists of a snapshot of the cluster's key-value store, and an archive (the annex) with the pieces' contents.
-The store has a record for each piece, under a key that begins with PREFIX. An item is one file in the annex.
-FOLDER is the name of the registry's folder in the data directory of a master (a control plane server).
+The store has a record with a digest for each piece and each tag, under a key that begins with PREFIX. An item
+is one file in the annex. A piece's item is named BACKUP_ITEM_PREFIX plus its digest. FOLDER is the name of
+the registry's folder in the data directory of a master (a control plane server).
 """
 
 from collections.abc import Iterator

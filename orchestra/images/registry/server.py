@@ -1,8 +1,8 @@
 """The HTTP front end of the image registry that the masters (the control plane servers) run.
 
-`service.py` loads it with the first request. It passes each request through the master's access control (the
-gate), runs its handler from `routes.py`, and turns errors into the JSON format of the OCI distribution
-specification.
+`service.py` loads this module with the first request. `RegistryServer` passes each request through the
+master's access control (the gate), runs its handler from `routes.py`, and turns errors into the JSON format
+of the OCI distribution specification.
 """
 
 import errno
@@ -63,12 +63,13 @@ class RegistryServer:
             self._refuse_browsers(request)
             # Why this master cannot serve now, or "" if it can.
             problem = self._service.unavailable_reason()
-            # With this header, which is a (name, value) pair, a client states that it can try other masters.
-            # It is refused at once while this master is cut off from its peers.
+            # HAS_OTHER_MASTERS is the (name, value) of a header by which a client states that it can try
+            # other masters. Its request is refused at once while this master is cut off from the others.
             if problem and request.header(HAS_OTHER_MASTERS[0]):
                 raise Unavailable(problem)
             registry_request = RegistryRequest(self._service, request)
-            # The gate authenticates the caller and checks these RBAC permissions before `_answer` runs.
+            # Before `_answer` runs, the gate authenticates the caller, and checks that it has the RBAC
+            # permissions that the request needs (`rights`).
             reply = await WebContext(request).run_guarded(
                 self._service.gate, lambda _: registry_request.rights, self._answer, registry_request
             )
@@ -119,7 +120,8 @@ class RegistryServer:
         """
         if is_from_browser(request):
             raise Forbidden("the registry takes no requests from web browsers")
-        # A cluster that is not secure lets callers without credentials do everything anyway.
+        # `request.origin` describes the client's connection, and is not the header Origin. `is_secure` is
+        # False in a cluster without access control, where callers without credentials may do everything.
         if request.origin.has_tls or not self._service.gate.keys.is_secure:
             return
         try:

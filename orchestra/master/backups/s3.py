@@ -150,7 +150,7 @@ class Bucket:
 def _parse_listing(body: bytes) -> tuple[dict[str, int], str]:
     """Parses one page of a listing into sizes by key and the next page's token. Raises: ParseError.
 
-    The library's own parser drops objects without a storage class, which some stores leave out.
+    The parser of aiohttp_s3_client drops objects without a storage class, which some S3 servers leave out.
     """
     root = fromstring(body)
     sizes = {
@@ -184,14 +184,15 @@ async def _error_text(response: aiohttp.ClientResponse) -> str:
 async def open_bucket(address: BucketAddress) -> AsyncIterator[Bucket]:
     """Loads the credentials, and opens a Bucket for the block. Raises: OrchestraError."""
     keys = load_credentials(address.credentials_file)
-    # Explicit credentials keep the library from searching for its own.
+    # Explicit credentials keep aiohttp_s3_client from searching for its own.
     credentials = StaticCredentials(keys.access_key, keys.secret_key, keys.token or None, address.region)
     try:
         tls = ssl.create_default_context(cafile=address.ca_file or None)
     except OSError as error:
         raise OrchestraError(f"--s3-ca-file: {address.ca_file} is no file with a certificate") from error
-    # Verify as curl does, under every Python version. From 3.13 on, the default refuses a CA certificate
-    # without the extension keyUsage, which a plain `openssl req -x509` leaves out.
+    # Verify as curl does, under every Python version. STRICT, the default from 3.13 on, refuses a CA
+    # certificate without the extension keyUsage, which a plain `openssl req -x509` leaves out. PARTIAL_CHAIN
+    # lets an intermediate CA's certificate be trusted without its root.
     tls.verify_flags = tls.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls), timeout=_TIMEOUT) as session:
         yield Bucket(S3Client(session, address.endpoint, credentials=credentials), address)

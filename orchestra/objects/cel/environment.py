@@ -30,7 +30,8 @@ class Program:
 
     # The static type of the result. Compare it with ==. An expression of type DYN can return any value.
     result_type: CelType
-    # The worst-case cost of an evaluation, estimated from the size limits in the schema of `self`.
+    # The worst-case cost of an evaluation, estimated from the size limits in the schema of the CEL variable
+    # `self`.
     estimated_cost: int
     # The declared variables that the expression uses, in the order of their slots in an EvalRun.
     variables: Mapping[str, CelType]
@@ -42,6 +43,7 @@ class Program:
         """Returns the value of the expression. Booleans, strings, numbers and null are Python's own types.
 
         values: plain JSON for each of `variables`. It is interpreted by the variable's type, and not changed.
+            For a variable of an optional type, pass an `Optional` with the JSON, or NONE.
         budget: the cost is deducted from it, even if the evaluation fails.
         Raises: EvalError, or its subclasses CostLimitExceeded and OutOfBudget.
         """
@@ -51,7 +53,7 @@ class Program:
         slots = [
             _read_variable(of_type, values.get(name, ABSENT)) for name, of_type in self.variables.items()
         ]
-        # `budget.patterns` caches the compiled regular expressions, so that each is charged only once.
+        # `budget.patterns` caches the compiled regular expressions, so that compiling each counts only once.
         run = EvalRun(slots + [None] * self._local_slot_count, cost, work, budget.patterns)
         try:
             return self._function(run)

@@ -21,7 +21,7 @@ _COUNTED_DEPTH_MAX = 100
 # A parsed message takes memory for each field of its type, set or not. So a message of a type with many
 # fields, such as a container or a schema, counts as one extra value for every 11 fields of the type.
 _FIELDS_PER_VALUE = 11
-# The fields that hold JSON text, and how many of its commas and brackets count as one value.
+# The fields that hold JSON text, and how many of its commas and opening brackets count as one value.
 _JSON_FIELDS = ("raw", "Raw")
 _JSON_MARKS_PER_VALUE = 4
 _VARINT_BYTES_MAX = 10
@@ -50,8 +50,8 @@ def from_wire(message_type: type[M], data: bytes) -> M:
 def count_values(descriptor: Any, data: bytes, limit: int, depth: int = 0) -> int:
     """Counts the values of an encoded message at all levels. It stops once the count exceeds `limit`.
 
-    Two bytes can encode a whole empty message, such as a pod's Container, so the count predicts the memory of
-    the decoded object better than its length does.
+    A value is a field that is set, or one item of a list or map. Two bytes can encode a whole empty message,
+    such as a pod's Container, so the count predicts the memory of the decoded object better than `len(data)`.
     Raises: ValueError if the message is malformed or too deep.
     """
     if depth > _COUNTED_DEPTH_MAX:

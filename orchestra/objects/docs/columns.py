@@ -1,7 +1,7 @@
 """The names and descriptions of all table columns, for the REST API's Table responses.
 
-A key is the column's name as Kubernetes capitalizes it. `get` prints the same name in upper case. Kinds
-that have a column of the same name share its description.
+A key is the column's name as Kubernetes capitalizes it. `orchestra get` prints the same name in upper case.
+Kinds that have a column of the same name share its description.
 """
 
 COLUMN_DOCS = {

@@ -1,8 +1,8 @@
 """Health checks of the masters' Raft group: leadership, quorum, disks and network links.
 
-Each check yields `Finding` objects: a fault, its remedy, and whether the fault is fatal, which means that it
-keeps the cluster from working. The command `orchestra doctor` and the masters (for the dashboard) call the
-checks with data that they have already fetched.
+A master is a control plane server. Each check yields `Finding` objects: a fault, its remedy, and whether the
+fault is fatal, which means that it keeps the cluster from working. The command `orchestra doctor` and the
+masters (for the dashboard) call the checks with data that they have already fetched.
 
 In a `ClusterMember`, `reason` is a code for a known problem of that master, and `problem` is a sentence about
 it. `join_first_names` shortens a list for a message, as in "a, b, c, d and 3 more".
@@ -35,7 +35,9 @@ def master_findings(members: Sequence[api.ClusterMember], views: Views) -> Itera
     for member in members:
         name = member.name or member.id
         remedy = f"start it, or run `orchestra member remove {name}` if it is permanently gone"
-        # `active` is whether the leader has heard from the member lately. Only the leader reports it.
+        # `active` is whether the leader has heard from the member lately. It is unset in a list from another
+        # master. If `orchestra doctor` cannot reach a leader, it sets `active` to whether the member has
+        # answered it directly. So the leader can be silent too.
         is_silent = member.HasField("active") and not member.active
         # Prefer a master's report about itself, since it knows the state of its disk best.
         self_report = next(

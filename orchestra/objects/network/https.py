@@ -92,7 +92,7 @@ class CertificateStatus(NamedTuple):
     Times are in seconds since the epoch, or 0 if they do not apply.
     """
 
-    # The name of the certificate's Secret. It is "" for a mistake in the object that concerns no Secret.
+    # The name of the certificate's Secret, or "" if `problem` is about the Ingress or Gateway and no Secret.
     secret: str
     # The hosts that the certificate covers, or the requested hosts if there is no certificate yet.
     hosts: tuple[str, ...] = ()
@@ -123,6 +123,6 @@ def read_certificate_statuses(annotations: Mapping[str, str]) -> list[Certificat
         found = [each._replace(hosts=tuple(map(str, each.hosts))) for each in found]
     except (ValueError, TypeError, RecursionError):
         return []
-    # Each field must have the same type as its default.
+    # Each field must have the same type as its default, and `secret` must be a string.
     types = list(map(type, CertificateStatus("")))
     return found if all(list(map(type, each)) == types for each in found) else []

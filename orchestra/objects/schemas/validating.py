@@ -10,8 +10,8 @@ A "fault" is an error that is not formatted yet. It has a link, a Kubernetes cau
 (FieldValueInvalid), the value to show, and a text, in which PATH is a placeholder for the formatted path. As
 in Kubernetes, the faults of a value that an update leaves unchanged are dropped ("ratcheting").
 
-Time is charged to the validation's budget with `_spend`, in "steps" of about a microsecond. The small numbers
-in those calls approximate the time of each operation.
+The CPU time of one validation is limited. `_spend` counts it in "steps" of about a microsecond, and raises an
+exception at the limit. The small numbers in those calls approximate the time of each operation.
 """
 
 from typing import Any, Final
@@ -77,9 +77,9 @@ class Validator:
 
     def __init__(self, budget: ValidationBudget, comparison: ChangeDetector) -> None:
         self.faults: list[SchemaFault] = []
-        # Two kinds of errors are kept apart, because they are not ratcheted value by value: duplicate items
-        # in lists of the types set and map, and errors in the apiVersion, kind or metadata of embedded
-        # resources.
+        # Two kinds of errors are kept apart, because `check` must not drop them for unchanged values:
+        # duplicate items in lists of the types set and map, and errors in the apiVersion, kind or metadata of
+        # embedded resources. The caller drops all duplicates if the old object has any.
         self.duplicates: list[SchemaFault] = []
         self.embedded_errors: list[Violation] = []
         self._comparison = comparison
@@ -188,7 +188,8 @@ class Validator:
             for index, item in enumerate(value):
                 self.check(child, item, (link, index))
         else:
-            # Only the items of a list of the type map have an old value: the old item with the same keys.
+            # Only the items of a list of the type map have an old value: the old item that has the same
+            # values in the fields that x-kubernetes-list-map-keys names.
             for index, old_item in enumerate(old_items(node, value, old)):
                 self.check(child, value[index], (link, index), old_item)
         if node.list_type != "atomic" and len(self.duplicates) < FAULTS_MAX:
@@ -241,7 +242,7 @@ class Validator:
         if constraints.enum:
             key = hashable_key(value)
             if type(key) is tuple:
-                # The key of an object or a list holds its whole JSON text.
+                # For an object, a list or a boolean, `hashable_key` returns a tuple with the whole JSON text.
                 self._spend(len(key[0]) // 16)
             if key not in constraints.enum_keys:
                 self._add(SchemaFault(link, NOT_SUPPORTED, value, constraints.enum))
@@ -316,7 +317,7 @@ class Validator:
         return passed, closest_faults
 
     def _count_covered(self, node: SchemaNode | None, value: Any) -> int:
-        """Returns the number of the value's descendants for which the schema has a subschema."""
+        """Returns the number of the value's descendants that `properties` and `items` describe."""
         if node is None or type(value) not in (dict, list):
             return 0
         self._spend(len(value))

@@ -13,13 +13,14 @@ little-endian. The sizes below are in bytes.
                                               n  payload
                                               1  end mark, 0xa5
 
-Records have consecutive indexes. `batch` is the index of the first record that was written and synced
-together with this one. `type` says what the payload is, and `wal.py` and `snapshots.py` define its values.
+Records have consecutive indexes. A batch is a group of records that were written and synced together, and the
+field `batch` is the index of its first record. `type` says what the payload is, and `wal.py` and
+`snapshots.py` define its values.
 
-After a crash, the reader must distinguish a torn (interrupted) write, which may be cut off, from damage to
-durable data, which must not be ignored. Two features allow that. The head has its own checksum: if it matches
-but the end mark is missing, the record was still being written. And a valid record of a later batch proves
-that everything before that batch was already durable.
+After a crash, the reader must distinguish a torn (interrupted) write, which may safely be discarded, from
+damage to durable data, which must not be ignored. Two features allow that. The head has its own checksum: if
+it matches but the end mark is missing, the record was still being written. And a valid record of a later
+batch proves that everything before that batch was already durable.
 """
 
 import re

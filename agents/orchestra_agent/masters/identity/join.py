@@ -6,7 +6,7 @@ standard input, prints the reason if it fails, and exits with a `JoinExitCode` (
 
 Joining runs in a separate process for two reasons. The agent does not have to load the `cryptography`
 library, which takes megabytes. And a master trusts local processes of the Unix user that it runs as, but not
-the agent's process, because an agent also forwards other people's connections.
+the agent's process, because an agent also opens connections on behalf of others, who would gain that trust.
 
 This module only enables the start-up optimizations, before it imports the real code in `join_request.py`.
 """

@@ -12,12 +12,12 @@ holds it. A pod device is the node's end of a pod's veth pair.
 The base chains, in the order in which a packet meets them:
 
     hook         type    chain          purpose
-    prerouting   filter  received       drops spoofed packets; hides a refusal so that the client retries
+    prerouting   filter  received       drops spoofed packets; drops a refusal (TCP RST) so the client retries
     prerouting   nat     arriving       DNAT for pods and other machines
     input        filter  tunnelled      accepts VXLAN packets only from nodes
     forward      filter  not_tunnelled  drops VXLAN packets that pods send to nodes
     forward      filter  forwarded      clamps the TCP MSS
-    output       filter  sent           hides a refusal by this machine
+    output       filter  sent           likewise drops a refusal that this machine sends
     output       nat     from_host      DNAT for programs of this machine
     postrouting  nat     leaving        SNAT
 
@@ -26,8 +26,8 @@ later packets.
 
 1. The chain `look_up` finds the frontend in the verdict map `services`. That leads to a chain such as
    `tcp_one_of_3`, which all frontends with this protocol and this number of endpoints share.
-2. That chain picks a random endpoint index, and finds the address, port and index in a map such as
-   `tcp_endpoints`. The result is the target of the DNAT.
+2. That chain picks a random endpoint index, and looks up the frontend's address and port together with that
+   index in a map such as `tcp_endpoints`. The result is the target of the DNAT.
 
 The index is stored in the packet's priority (its traffic control class) until the packet leaves, because nft
 1.0.2 does not accept `numgen` in a map key. The packet mark would work too, but VPNs and firewalls route by
@@ -93,8 +93,8 @@ def load_balancing_rules(version: int, protocol: int, count: int, endpoint_map: 
         attempt = f"{family_keyword(version)} saddr . tcp sport . meta priority"
         rules += [f"{attempt} @tried {pick_index}"] * (_PICKS_MAX - 1)
         rules.append(f"add @tried {{ {attempt} }}")
-    # A transaction between the packet's two lookups may have removed the highest index, so index 0 is the
-    # fallback.
+    # Between the packet's lookups in `services` and in `endpoint_map`, an update of the table may have
+    # removed the highest index. So index 0 is the fallback.
     return [*rules, dnat, f"meta priority set {endpoint_key(0)} {dnat}", "drop"]
 
 

@@ -23,7 +23,7 @@ from orchestra_agent.network.policies.catalog import ANY_PEER, Peer
 from orchestra_agent.network.policies.table import SetChange
 
 # The ranges of all rules are cut into disjoint pieces. This limits the sum, over all pieces, of the number of
-# rules that cover the piece.
+# rules that cover the piece. Rules with the same ranges count as one.
 OVERLAPS_MAX: Final = 2_000_000
 
 AddressClass = frozenset[Peer]
@@ -50,9 +50,10 @@ class AddressClasses:
         self._pieces: dict[_Span, AddressClass] = {}
         # The same as a list for binary search: (IP version, first, end, number of the class).
         self._sorted: list[tuple[int, int, int, int]] = []
-        # Numbers are never reused. The table also numbers the rules' sets of ports (`ports_number`), and
-        # passes both sorts of numbers in the same field of a packet. So a class must not get one of those.
-        # The upper 16 bits of such a number are the index from which `ports_number` computes it.
+        # Numbers are never reused, and start after ANY_CLASS. The table also numbers the rules' sets of
+        # ports, and carries both sorts of numbers from one look-up to the next in the packet's priority
+        # field. So this skips every possible number of a set of ports. `ports_number(n)` is the number of the
+        # n-th set, and has n in its upper 16 bits.
         self._free_numbers = (each for each in count(2) if each != table.ports_number(each >> 16))
         # Since the last `take_changes`: the classes that were created, and those that have lost a reference.
         self._created: dict[AddressClass, int] = {}
@@ -97,7 +98,7 @@ class AddressClasses:
         self._ranges = ranges
         kept = self._parsed = {text: self._parsed.get(text) or _spans(text) for text in ranges}
         while (pieces := _cut_into_pieces(kept)) is None:
-            # Leave out only the namespace with the most ranges, which is the most likely cause.
+            # Leave out only the namespace with the most entries in `ranges`, which is the most likely cause.
             worst = Counter(ranges[text] for text in kept).most_common(1)[0][0]
             kept = {text: spans for text, spans in kept.items() if ranges[text] != worst}
         self.refused = frozenset(ranges.keys() - kept.keys())

@@ -36,7 +36,7 @@ from orchestra_agent.network.policies.catalog import DIRECTIONS, EGRESS, INGRESS
 ANY_CLASS: Final = 1
 # The number of the set of ports that stands for every packet.
 ALL_PORTS: Final = 0xFFFFFFFF
-# This chain always has rules, unless another program has flushed the table.
+# This chain always has rules, so `enforcer.py` looks at it to tell if another program has flushed the table.
 MAIN_CHAIN: Final = "routed"
 # The IP versions. `family_keyword` returns nft's word for one of them, "ip" or "ip6".
 VERSIONS: Final = (4, 6)
@@ -70,10 +70,10 @@ def number_key(number: int) -> bytes:
 
 
 def ports_number(count: int) -> int:
-    """Returns the number for a set of ports that has the index `count`, from 0 to 65,535.
+    """Returns the number that identifies a set of ports, given a counter value from 0 to 65,535.
 
     The number reads the same in both byte orders, because versions of nft differ in the byte order with which
-    they look a priority up in a set of ranges.
+    they look the packet's priority field up in a set such as `tcp_ranges`.
     """
     half = count.to_bytes(2, "big")
     return int.from_bytes(half + half[::-1], "big")
@@ -148,7 +148,8 @@ def _sets() -> str:
     # The rate limit on new elements of the sets of drops, for each pod's device.
     set pace { type ifname; flags dynamic, timeout; timeout 1m; }
     """
-    # Each protocol has its own set of ranges, because nft 1.0.6 cannot look a protocol up in such a set.
+    # Each protocol has its own set of port ranges, because nft 1.0.6 cannot look a protocol up in a set that
+    # has the flag `interval`.
     # PROTOCOL_NAMES maps the IP protocol numbers of TCP, UDP and SCTP to nft's names.
     for protocol in PROTOCOL_NAMES.values():
         text += f"set {protocol}_ranges {{ type classid . inet_service; flags interval; }}\n"
@@ -259,8 +260,8 @@ def _policy_chains(chain: str, direction: str, port: str, onward: str) -> str:
             f"meta priority set {address} map @{name}{version} jump {chain}_ports"
             for name in ("members", "ranges")
         ]
-        # Limit each pod's new elements, so that a port scan leaves room in the set for the drops of other
-        # pods.
+        # The set `pace` limits how fast each pod adds elements to the sets such as `egress_dropped4`, so that
+        # a port scan leaves room in them for the dropped packets of other pods.
         pace = f"update @pace {{ {device} limit rate 10/second burst 40 packets }}"
         counts += [
             # A look-up that finds its element counts the packet.

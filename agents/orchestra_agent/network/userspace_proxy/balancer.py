@@ -1,6 +1,6 @@
 """Load balancing in the agent's userspace proxy: chooses the endpoint for each TCP connection or UDP flow.
 
-The proxy forwards traffic to a Service's endpoints where nftables rules cannot.
+The agent is the node's daemon. Its proxy forwards traffic to Services' endpoints where nftables rules cannot.
 
 `proxy.py` has one balancer for each port that it serves, and a *route* is such a port with its endpoints. The
 balancer picks two endpoints at random, and takes the one with fewer connections. With session affinity, a
@@ -32,7 +32,8 @@ class PortBalancer:
     def __init__(self, route: ProxyRoute, rng: random.Random) -> None:
         self.route = route
         self._rng = rng
-        # The number of connections and UDP flows to each endpoint, including those still connecting. Never 0.
+        # The number of connections and UDP flows to each endpoint, including those still connecting. An
+        # endpoint without any has no entry.
         self.active: dict[Address, int] = {}
         self._addresses = sorted(route.addresses, key=lambda a: (a.host, a.port))
         # Session affinity: maps a client's IP address to its endpoint and the event loop time at which the
@@ -49,11 +50,11 @@ class PortBalancer:
         # connection left.
         self._all_answered: dict[Address, asyncio.Future[None]] = {}
         # The remaining fields are for Services whose workload is scaled to zero replicas while it is idle.
-        # The gate holds connections until a pod has started. It is None unless the port's Service is one of
-        # them.
+        # The gate holds connections until a pod has started. It is None if the Service cannot scale to zero.
         self.gate: ConnectionGate | None = None
-        # Whether the Service can scale to zero, and the agent knows it only from a copy on the node's disk.
-        # It may have been scaled to zero since, so connections wait longer for an endpoint.
+        # Whether the Service can scale to zero, and the agent has loaded it from the node's disk and has not
+        # heard from the control plane yet. The Service may have been scaled to zero since it was saved, so
+        # connections wait longer for an endpoint.
         self.may_be_asleep = False
         # The number of clients' open TCP connections.
         self.open_connections = 0

@@ -3,14 +3,15 @@
 This proxy runs in the agent's process, and forwards the traffic of Services that nftables rules cannot serve.
 
 A Service *sleeps* while its workload is scaled to zero. The proxy then holds its TCP connections and UDP
-datagrams, asks the master to wake it, and delivers them once a pod listens. The proxy also reports how long
-each Service has been idle.
+datagrams, asks the master (the control plane) to scale the workload up, and delivers them once a pod listens.
+The proxy also reports how long each Service has been idle.
 
 A port is represented by its `PortBalancer`, which spreads traffic over the endpoints. Its `route` has the
 Service and the endpoints' addresses, and `used_at` is the event loop time of its last traffic, or 0. Its
 *gate* tracks whether traffic must be held, and holds the TCP connections; datagrams are queued here. A gate
-`is_asleep` while the port has no endpoint, `is_shut` until an endpoint accepts connections, and `holds`
-traffic until this module releases it. `proxy.py` loads this module for the first Service that can sleep.
+`is_asleep` while the Service sleeps and the port has no endpoint, `is_shut` until an endpoint accepts
+connections, and `holds` traffic until this module releases it, which opens the gate. `proxy.py` loads this
+module for the first Service that can sleep.
 """
 
 import asyncio
@@ -31,8 +32,8 @@ PORT_BYTES_MAX = 256 << 10
 _BYTES_MAX = 4 << 20
 # The memory that is counted for a held datagram in addition to its payload.
 OVERHEAD_BYTES: Final = 512
-# The first and the longest wait for an ICMP "port unreachable" after sending a datagram. Linux sends another
-# machine a burst of six such errors, and then one per second.
+# The first and the longest wait for an ICMP "port unreachable" after sending a datagram. Linux limits these
+# errors for each remote machine to a burst of six, and then one per second.
 _REFUSAL_WAIT_MIN_S = 0.01
 _REFUSAL_WAIT_MAX_S = 1.1
 
@@ -121,8 +122,8 @@ class SleepingPorts:
         idle_ms = {}
         for service in services:
             namespace, _, name = service.partition("/")
-            # If the proxy does not listen on a port, a pod may be getting its connections directly. The proxy
-            # cannot see those, so the port counts as in use.
+            # `listens` is False if the proxy has left the port to a pod in the node's network namespace. The
+            # proxy cannot see that pod's connections, so the port counts as in use.
             times = [
                 now
                 if port.open_connections or port in self._datagrams or not port.route.listens

@@ -6,9 +6,9 @@ checkpoint has every container that may be running. Starts and stops that were d
 carried out now, and exits that the agent has missed are delivered.
 
 The runtime names a container `<pod uid>/<container>/<run>`, where the run counts the container's starts. A
-pod's stage is OPENING while its sandbox is being created, and CLOSING or CLOSED after its containers have
-ended. A container has a `phase` of its own, and a `plan` with the settings from its spec. It `is_active`
-while it is starting, running or stopping.
+pod's stage is OPENING while its sandbox is being created, STOPPING while its containers are being stopped,
+CLOSING while its sandbox is being removed, and then CLOSED. A container has a `phase` of its own, and a
+`plan` with the settings from its spec. It `is_active` while it is starting, running or stopping.
 
 `RecoveredState` is what the runtime has kept: the checkpoints, the uids of the pods with a sandbox, the
 running containers, and the exits that no checkpoint includes yet.
@@ -83,8 +83,8 @@ def _missed_events(
 ) -> Iterator[events.Event]:
     """Yields the events that have happened since the checkpoint.
 
-    It also changes the machine's state: starts and removals that may not have reached the runtime are reset,
-    so that they are repeated.
+    It also changes `machine.state`, so that the start of a container or the removal of the sandbox is
+    repeated if the request may not have reached the runtime.
     """
     exits = {each.container: each for each in recovered.exits}
     for container in machine.state.containers:

@@ -1,7 +1,7 @@
 """Wraps the gRPC call from the agent to a master that carries one stream, such as an exec or a port-forward.
 
-`dispatcher.py` creates it. The master relays the messages to and from the client that has requested the
-stream.
+`dispatcher.py` creates it. The agent is the node daemon, like the kubelet. The master (the API server) relays
+the messages to and from the client that has requested the stream.
 """
 
 import asyncio

@@ -1,8 +1,9 @@
 """Handlers for HTTP/2 requests whose bodies the server discards.
 
-`ServerConnection` passes a stream's events to the stream's `owner`, which is normally the running call. The
-two classes here are owners too, and have the same four event methods. The connection checks its streams
-periodically, and calls `expire_if_incomplete` for each that was already open at the previous check.
+`ServerConnection` passes a stream's events to the stream's `owner`, which is normally the object that serves
+the request. The two classes here are owners too, so they have the methods `receive`, `on_cancelled`,
+`on_writable` and `expire_if_incomplete`. The connection checks its streams periodically, and calls
+`expire_if_incomplete` for each that was already open at the previous check.
 
 `Sender` writes the connection's frames. Its `consumed` reopens a stream's flow-control window, and its
 `reset_when_sent` resets a stream once the queued response has been sent.

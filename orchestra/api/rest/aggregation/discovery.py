@@ -59,7 +59,7 @@ def merge_groups(
 
 
 def version_discovery(version: str, discovered: Sequence[DiscoveredResource]) -> dict[str, Any]:
-    """Converts the resources of a server's APIResourceList to an APIVersionDiscovery."""
+    """Converts the resources of an extension server's APIResourceList to an APIVersionDiscovery."""
     resources: dict[str, dict[str, Any]] = {}
     for each in discovered:
         plural, _, subresource = each.name.partition("/")

@@ -6,8 +6,9 @@ CRD finalizer. Every master (API server) serves a custom kind once the definitio
 their kinds. The store's `mutate` reads an object, applies a function to it, and writes it back. Its `rng` is
 a random generator, with which a work queue adds jitter to its retries.
 
-A *name key* is a string such as `example.com/kind/Widget` that identifies a name within an API group. Only
-one definition may hold each.
+A definition's *names* are those in its `spec.names`: the plural, singular, short names, kind and list kind. A
+*name key* is a string such as `example.com/kind/Widget` that identifies one of these within an API group.
+Only one definition may hold each.
 """
 
 import asyncio
@@ -39,7 +40,7 @@ _BY_NAME_KEY: Final = "name"
 # The index, by API group, of the definitions whose names were refused.
 _BY_CONFLICT: Final = "conflict"
 # A deleted definition waits at most this long for the garbage collector to handle the dependents of its
-# objects. Once the kind is unknown, the garbage collector cannot verify that those owners are gone.
+# custom objects. Once their kind is unknown, the garbage collector cannot verify that these objects are gone.
 _GARBAGE_COLLECTION_WAIT_NS: Final = 30 * NS_PER_SECOND
 _GARBAGE_COLLECTION_POLL_NS: Final = NS_PER_SECOND // 5
 # While custom objects remain, the longest and the shortest time between two reconciles of their definition.
@@ -60,7 +61,7 @@ def _group_if_refused(definition: apiextensions.CustomResourceDefinition) -> lis
 
 
 class DefinitionsReconciler:
-    """Accepts a definition's names and marks it Established, in one write. The keys are definition names."""
+    """Accepts a definition's names and marks it Established, in one write. Queue keys are `metadata.name`."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
@@ -131,9 +132,9 @@ class DefinitionsReconciler:
 class CleanupReconciler:
     """Deletes the custom objects of a deleted definition, and then removes the definition's finalizer.
 
-    No object can be created meanwhile, because the transaction of each create has the definition as a
-    precondition. `is_collecting` returns whether the garbage collector still has to handle dependents whose
-    owners are of a given kind.
+    No object can be created meanwhile: a create is refused if the master's cache shows that the definition is
+    being deleted, and it commits only if the stored definition has the cached revision. `is_collecting`
+    returns whether the garbage collector still has to handle dependents whose owners are of a given kind.
     """
 
     def __init__(self, context: ControllerContext, is_collecting: Callable[[Kind], bool]) -> None:
@@ -190,7 +191,7 @@ class CleanupReconciler:
                 return ReconcileResult(requeue_after_ns=_GARBAGE_COLLECTION_POLL_NS)
         if len(definition.metadata.finalizers) > 1:
             # Without another finalizer the definition disappears at once, so no client would see the
-            # condition, and writing a large definition is expensive.
+            # condition Terminating change, and writing a large definition is expensive.
             await self._write_condition(definition, _NEVER_ESTABLISHED if kind is None else _COMPLETED)
         await remove_finalizer(self._objects, definition, CLEANUP_FINALIZER)
         return DONE
@@ -203,7 +204,7 @@ class CleanupReconciler:
         """Deletes all objects of the kind, and returns whether they are gone."""
         try:
             # These deletes are made as EXEMPT, an identity that bypasses admission webhooks. Kubernetes does
-            # the same, because a webhook's operator is often uninstalled before its definitions.
+            # the same, because the program that serves a webhook is often uninstalled before its definitions.
             with writing_as(EXEMPT):
                 await self._objects.delete_collection(kind)
         except ApiError as error:

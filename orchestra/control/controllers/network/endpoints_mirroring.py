@@ -56,9 +56,10 @@ class MirroringReconciler:
         self._rate_limiter = TokenBucketLimiter(
             max(1, context.settings.slice_writes_per_second // 2), _BURST_SECONDS
         )
-        # The Services that have taken a token from the rate limiter in advance, and wait until it is due.
+        # The Services that have taken a token from the rate limiter while it had none left. Each waits until
+        # the limiter has regained that token, and then writes without taking another.
         self._prepaid: set[Key] = set()
-        # Postpones writes further, while very many pods in the cluster are changing.
+        # Postpones writes further while `bursts.is_active` says that very many pods are changing.
         self._burst_throttle = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
         self._services = context.informers.of(SERVICE)
         self._endpoints = context.informers.of(ENDPOINTS)
@@ -101,8 +102,8 @@ class MirroringReconciler:
         await self._mirror(key, service, endpoints, list(filter(_is_mirror, slices)))
         if service is None:
             self._burst_throttle.forget(key)
-            # Only Endpoints whose label shows that this controller has filled them are deleted with their
-            # Service. `unless_gone` ignores the error if they no longer exist.
+            # The Endpoints are deleted with their Service only if this controller has filled them, as their
+            # managed-by label shows. `unless_gone` ignores the error if they no longer exist.
             if (
                 endpoints is not None
                 and endpoints.metadata.labels.get(endpoints_mirroring.FILLED_BY_LABEL)

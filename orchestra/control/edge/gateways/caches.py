@@ -31,10 +31,10 @@ CacheReader = Callable[[Mapping[str, Informer[custom.CustomObject]]], Awaitable[
 async def run_with_caches(
     objects: ObjectStore, kinds: Collection[str], name: str, reader: CacheReader
 ) -> None:
-    """Runs `reader` with an informer for each of `kinds` that is installed, until it is cancelled.
+    """Runs `reader` with an informer for each of `kinds` that is installed. It ends only when cancelled.
 
     Whenever the CustomResourceDefinition of one of these kinds changes, `reader` is cancelled and started
-    again with new informers. `name` is the name of its task.
+    again with new informers. `name` is the name of the task that runs `reader`.
     """
     redefined = asyncio.Event()
 

@@ -3,10 +3,10 @@
 PodTopologySpread applies a pod's topologySpreadConstraints. For a pod without any, OwnerSpread and ZoneSpread
 spread the pods of the same "owner" (controller), which are called "siblings".
 
-A "shape" has the fields of a pod that affect scheduling, and sets of nodes are bitmasks. A constraint's
-`scope` is its selector and namespace, and `key` is its topology key. A "counter" has the number of matching
-pods in each topology domain, and its `occupied` is the set of nodes whose domain has any. See `contract.py`
-for the plugin interfaces.
+A "shape" has the fields of a pod that affect scheduling, with the spread constraints in `rules.spreads`. Sets
+of nodes are bitmasks. A constraint's `scope` is its selector and namespace, and its `key` is its topology
+key. A "counter" has the number of matching pods in each topology domain, and its `occupied` is the set of
+nodes whose domain has any. See `contract.py` for the plugin interfaces.
 
 The `ClusterView` is the scheduler's model of all nodes and their pods. `Candidates` are a pod's shape with
 the nodes that have passed the filters. A `NodesByValue` maps each number, such as a score, to the set of
@@ -67,7 +67,7 @@ def spread_counters(
         within = labelled
         if spread.honors_affinity and (shape.node_selector or shape.affinity_bytes):
             # `affinity_bytes` is the serialized node affinity. `partition` groups all nodes by the result of
-            # a function, and caches the groups under `key`.
+            # a function. Its first argument is the key for caching the groups, not a topology key.
             key = "selected", shape.node_selector, shape.affinity_bytes
             # In both partitions, the nodes under None are those without a rejection reason.
             selected = nodes.partition(key, lambda node: NodeAffinity().rejection_reason(shape, node))
@@ -95,8 +95,8 @@ class PodTopologySpread:
         if not shape.rules.spreads:
             return
         for spread, eligible, counter in spread_counters(view, shape, is_required=True):
-            # `domains` groups the nodes by the label's value, under None if they lack it. An exclusion
-            # `is_resolvable` if evicting pods may help.
+            # `domains` groups the nodes by their value for the topology key, under None if they lack that
+            # label. An exclusion `is_resolvable` if evicting pods may help.
             unlabelled = view.node_index.domains(spread.key).get(None, 0)
             yield Exclusion(unlabelled, UNLABELLED, is_resolvable=False, rule=spread, counter=counter)
             has_too_few_domains = spread.min_domains > 1 and counter.domain_count < spread.min_domains
@@ -106,7 +106,7 @@ class PodTopologySpread:
             )
             max_count = min_count + spread.max_skew
             if view.topology.is_in_scopes(shape, spread.scope):
-                # The pod itself adds one to the domain that it goes to.
+                # The pod matches its own constraint's selector, so it adds one to the domain that it goes to.
                 max_count -= 1
             crowded = union(nodes for count, nodes in counter.nodes_by_count.items() if count > max_count)
             yield Exclusion(
@@ -162,7 +162,7 @@ class OwnerSpread:
     name = "OwnerSpread"
 
     def score(self, candidates: Candidates) -> NodesByValue:
-        """Scores the nodes with the fewest such pods highest."""
+        """Scores the nodes with the fewest pods of the same owner highest."""
         view, shape, _, _ = candidates
         if not shape.owner or shape.rules.spreads:
             return {}

@@ -1,8 +1,8 @@
 """A helper program that downloads Python and its dependencies from a conda channel, for any architecture.
 
 `orchestra fleet` installs Orchestra on hosts over SSH. When it needs a Python for a host, `pythons.py` runs
-this module with its name. It is a separate process because the conda library py-rattler may be installed only
-in Orchestra's cache folder, and because that library's threads cannot be cancelled.
+this module with `python -m`. It is a separate process because the conda library py-rattler may be installed
+only in Orchestra's cache folder, and because that library's threads cannot be cancelled.
 
 Its arguments are those of `_download`, followed by folders to add to the import path.
 """
@@ -54,7 +54,7 @@ async def _download(channel: str, subdir: str, glibc: str, python: str, folder: 
         if record.sha256 and hashlib.sha256(path.read_bytes()).digest() != record.sha256:
             raise ValueError(f"{record.file_name} has another checksum than the channel's index says")
 
-    # Hosts do not need the pure-Python packages that come with it, such as pip.
+    # Hosts do not need the pure-Python packages that come with Python, such as pip.
     await asyncio.gather(*(fetch(each) for each in records if not each.noarch.python))
 
 

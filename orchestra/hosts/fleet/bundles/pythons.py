@@ -36,7 +36,8 @@ _RATTLER: Final = "py-rattler>=0.30,<0.31"
 _DOWNLOAD_SECONDS: Final = 900
 # A file of a package is packed if it matches the first of these patterns and not the second.
 _INCLUDED: Final = re.compile(r"bin/python[\d.]*$|(lib|ssl|share/licenses)/")
-# libpython is not needed, because the executable is linked statically with it. Only sqlite needs ICU.
+# libpython is not needed, because the executable is linked statically with it. ICU is needed only by sqlite,
+# which is left out too.
 _EXCLUDED: Final = re.compile(
     r"\.a$|^lib/(terminfo|pkgconfig|cmake|(lib)?(i?tcl|tk|tdbc|sqlite)|libpython|libicu)"
     r"|/(idlelib|tkinter|ensurepip|__pycache__)(/|$)|(^|/)\.\./"
@@ -44,7 +45,7 @@ _EXCLUDED: Final = re.compile(
 
 
 def can_download_python(arch: str, libc: str, libc_version: tuple[int, ...]) -> bool:
-    """Whether conda-forge has a Python that can run Orchestra on such a host."""
+    """Whether conda-forge has a Python that can run Orchestra with this architecture and C library."""
     # conda's Python lacks os.memfd_create, so Orchestra calls glibc's function, which was added in 2.27.
     return arch in _SUBDIRS and libc == "glibc" and libc_version >= (2, 27)
 
@@ -98,8 +99,8 @@ async def _fetch(channel: str, platform: HostPlatform, folder: Path, workspace: 
 async def _ensure_rattler(workspace: BuildWorkspace) -> list[str]:
     """Makes py-rattler available, and returns the folders to add to the import path for it.
 
-    It is installed into the cache on demand, because it is larger than all other libraries and few users need
-    it.
+    It is installed into the cache on demand, because it is larger than all other libraries that Orchestra
+    uses, and few users need it.
     """
     if importlib.util.find_spec("rattler"):
         return []
@@ -114,7 +115,11 @@ async def _ensure_rattler(workspace: BuildWorkspace) -> list[str]:
 
 
 def _pack(packages: Path, prefix: str, archive: Path) -> None:
-    """Packs the needed files of the conda packages in a folder. `prefix` is their future path on hosts."""
+    """Packs the needed files of the conda packages that are in the folder `packages`.
+
+    `prefix` is the path of the unpacked archive on hosts. It is written into the files that have to contain
+    the path of the installation.
+    """
     from orchestra.hosts.fleet.bundles.conda_packages import CORRUPTION_ERRORS, files_of
 
     with tarfile.open(archive, "w:gz", compresslevel=1) as tar:

@@ -1,9 +1,9 @@
 """Admission of pods: adds the two default tolerations, and tells them apart from those that a user wrote.
 
 In Kubernetes, these tolerations keep a pod on a not-ready or unreachable node for five minutes. Orchestra
-adds them only so that pods look the same. The node lifecycle controller ignores the default one for
-unreachable nodes, and replaces the pod after the master's --node-eviction-grace. It honors every explicit
-toleration.
+adds them only so that pods look as they do in Kubernetes. The node lifecycle controller ignores the default
+one for unreachable nodes, so the pod is replaced on another node after the time that `orchestra master
+--node-eviction-grace` sets. The controller honors every toleration that the pod's author wrote.
 """
 
 from collections.abc import Sequence
@@ -25,7 +25,7 @@ _DEFAULT_UNREACHABLE: Final = _DEFAULTS[1]
 
 
 def add_defaults(pod: core.Pod, old: core.Pod | None) -> None:
-    """Adds the missing default tolerations, and annotates a pod that has an explicit copy of the default.
+    """Adds the missing default tolerations, and sets EXPLICIT_TOLERATION on a pod that needs it.
 
     `old` is the stored pod for an update, and None for a new pod.
     """

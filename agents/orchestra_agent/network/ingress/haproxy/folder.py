@@ -3,10 +3,10 @@
 The agent (the node daemon, like the kubelet) configures a HAProxy that serves Ingresses, and that keeps
 running when the agent restarts. The *next agent* and an *earlier agent* are its later and earlier processes.
 
-Each version of the configuration (a `ProxyState`) has a random id, its stamp, and a subfolder named after
-that stamp. The symbolic link `current` points to the newest subfolder. HAProxy changes into it when it starts
-or reloads, and so never reads a mix of two versions. The subfolder also has state.json, from which the next
-agent learns what the running HAProxy contains.
+Each state of the configuration (a `ProxyState`) has a random id, its stamp, and a subfolder named after that
+stamp. The symbolic link `current` points to the newest subfolder. HAProxy makes that its working directory
+when it starts or reloads, and so never reads a mix of two states. The subfolder also has state.json, from
+which the next agent learns what the running HAProxy contains.
 """
 
 import os

@@ -8,7 +8,8 @@ MTU of the device through which the packets leave. These kinds of probes (see `p
 - TUNNEL_PING goes to the gateway through the VXLAN tunnel, regardless of the routes.
 - NODE_ADDRESS_PING goes to the InternalIP, outside the pod network.
 - USE_TUNNEL asks the other node to route through the tunnel.
-- AGENT_REPLY is the reply of the other node's agent to a ping. The kernel's reply is an exact echo instead.
+- AGENT_REPLY is the reply of the other node's agent (its daemon, like the kubelet) to a ping. That node's
+  kernel may reply to the same ping too, with an exact echo.
 """
 
 import asyncio
@@ -61,7 +62,7 @@ class SentProbe:
     # The number that the probe carries and its reply repeats.
     token: int
     is_answered: bool = False
-    # Whether the other node's kernel has replied, and not only its agent.
+    # Whether the other node's kernel has replied, whether or not its agent has.
     is_answered_by_kernel: bool = False
 
 
@@ -73,7 +74,7 @@ class PathProber:
     """
 
     def __init__(self, first_token: int, on_tunnel_request: Callable[[PeerPath], None]) -> None:
-        # None until the sockets are open. Probes then count as lost.
+        # None until the sockets are open. While it is None, probes are not sent and count as lost.
         self.transport: ProbeTransport | None = None
         self._last_token = first_token
         self._on_tunnel_request = on_tunnel_request
@@ -110,7 +111,7 @@ class PathProber:
             self.transport.send(path, PathProbe(ProbeKind.AGENT_REPLY, probe.token), in_reply_to=probe.kind)
 
     def send(self, path: PeerPath, kind: ProbeKind, size: int = 0) -> SentProbe:
-        """Sends a probe. A reply is recorded in the result until the caller passes that to `forget`."""
+        """Sends a probe. The returned SentProbe records replies until the caller passes it to `forget`."""
         self._last_token = (self._last_token + 1) % (1 << 32)
         destination = path.address if kind is ProbeKind.NODE_ADDRESS_PING else gateway_of(path.pod_cidr)
         sent = SentProbe(destination.packed, self._last_token)

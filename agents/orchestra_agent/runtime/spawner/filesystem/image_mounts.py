@@ -1,10 +1,10 @@
 """Mounts /dev, /sys and the pod's files in /etc for a container that runs an image, as containerd does.
 
-`rootfs` calls this between fork and exec. To "stage" a mount is to make it in a scratch directory, possibly
-before the container is known, and to move it into the container's root later. To "mask" a path is to hide it
-under an empty mount. `NodeRootfs` and `PodRootfs` have the mounts that are prepared for the node and the pod.
-`config` describes the container's process, and `security` is the part of it with the user and the privileges.
-`pod.path` is the directory on the node with the files that the containers of the pod share.
+`rootfs.py` calls this between fork and exec. To "stage" a mount is to make it in a scratch directory,
+possibly before the container is known, and to move it into the container's root later. To "mask" a path is to
+hide it under an empty mount. `NodeRootfs` and `PodRootfs` have the mounts that are prepared for the node and
+the pod. `config` describes the container's process, and `security` is the part of it with the user and the
+privileges. `pod.path` is the directory on the node with the files that the containers of the pod share.
 
 Source: containerd's default mounts and those of its CRI plugin; the OCI runtime specification, "Default
 Devices".
@@ -48,7 +48,8 @@ _TTY_GROUP = 5
 def stage(node: NodeRootfs, first_id: int = 0) -> None:
     """Stages the mounts that depend on neither the pod nor the image. Raises: OSError.
 
-    `first_id` is the node's id for root in the pod's user namespace, or 0 without a user namespace.
+    `first_id` is the uid and gid on the node that root in the pod's user namespace is mapped to, or 0 without
+    a user namespace.
     """
     dev = f"{node.directory}/{_DEV}"
     empty = f"{node.directory}/{_EMPTY}"
@@ -81,20 +82,20 @@ def stage(node: NodeRootfs, first_id: int = 0) -> None:
 
 
 def mount_all(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> list[MountSpec]:
-    """Mounts everything in the image at `node.mount_point`. This process must be in the pod's namespaces.
+    """Mounts /dev, /sys and the files in /etc below the container's root, which is at `node.mount_point`.
 
-    Returns the mounts that must be made later, together with the volumes, because a volume or a symlink
-    determines where they end up. Raises: OSError.
+    This process must be in the pod's Linux namespaces. Returns the mounts that must be made later, together
+    with the volumes, because a volume or a symlink determines where they end up. Raises: OSError.
     """
     security = security_of(config)
     volumes = {os.path.normpath(f"/{target.lstrip('/')}") for _, target, *_ in config["mounts"]}
-    # These are the paths that the image declares with VOLUME.
+    # `image_volumes` has the paths that the image declares with VOLUME. Only /etc matters here.
     volumes.update("/etc" for path in config["image_volumes"] if path.strip("/") == "etc")
     _mount_sys(node, security)
     shm = _mount_dev(node, pod, security)
     deferred = _mount_etc_files(node, pod, volumes, security["read_only"])
     if "/dev" in volumes and "/dev/shm" not in volumes:
-        # The argument `volume` is the directory that the source of the mount must not leave.
+        # The argument `volume` is a directory. The source of the mount must be that directory or inside it.
         deferred.append(MountSpec(shm, "/dev/shm", read_only=False, volume=shm))
     return deferred
 
@@ -108,7 +109,7 @@ def _mount_dev(node: NodeRootfs, pod: PodRootfs, security: SecuritySettings) -> 
     mount(shm, f"{root}/dev/shm", "", MS_BIND)
     if not pod.host_ipc:
         mount("", f"{root}/dev/shm", "", MS_BIND | MS_REMOUNT | MS_NOSUID_NODEV_NOEXEC)
-    # These are the paths of further devices of the node that the container is given.
+    # `devices` has the paths of the node's devices that the container gets besides the standard ones.
     for path in security["devices"]:
         devices.bind_device(root, path, path)
     if security["privileged"]:
@@ -123,8 +124,8 @@ def _mount_sys(node: NodeRootfs, security: SecuritySettings) -> None:
         # read-only for privileged containers too.
         mount("sysfs", f"{root}/sys", "sysfs", MS_NOSUID_NODEV_NOEXEC)
     except PermissionError:
-        # `confined` says that the pod's namespace enforces a level of Pod Security. Such a container must not
-        # get the node's /sys.
+        # `confined` says that the pod's Kubernetes namespace enforces a Pod Security level, under which the
+        # node's files are hidden. So the container must not get the node's /sys.
         if security["confined"]:
             raise
         # A user namespace may mount sysfs only for its own network namespaces.

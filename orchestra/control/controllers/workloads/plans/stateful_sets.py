@@ -49,7 +49,7 @@ class StatefulSetObserved:
     owner: apps.StatefulSet
     # The pods that the set controls, and the orphans that it may adopt.
     pods: Sequence[core.Pod]
-    # The set's revisions, oldest first. The last one has its current template.
+    # The set's revisions, oldest first. The last one has the template that is in the set's spec.
     history: Sequence[apps.ControllerRevision]
     # How many pods ended so soon after their creation that their replacements have to wait for a back-off.
     held: int = 0
@@ -98,8 +98,9 @@ def plan(observed: StatefulSetObserved, now_ns: int) -> StatefulSetPlan:
     delete = [*ordinals.to_scale_down(), *ordinals.to_replace(len(create))][:PODS_PER_RECONCILE_MAX]
     active = [pod for pod in ownership.owned if is_active(pod)]
     waiting = ordinals.waiting()
-    # A surplus pod that the scale-down has not reached is kept even if it has finished. Its claims can only
-    # be deleted together with it, and do not have it as their owner yet.
+    # A surplus pod that the scale-down has not reached is kept even if it has finished. The retention policy
+    # `whenScaled: Delete` makes a pod the owner of its PersistentVolumeClaims, so that they are deleted with
+    # it. That has not been done for this pod yet, so removing it now would leave its claims behind.
     kept = waiting.intersection(ordinals.surplus)
     finished = [
         pod for n, pod in ordinals.pods.items() if is_finished(pod) and not is_deleting(pod) and n not in kept
@@ -110,8 +111,8 @@ def plan(observed: StatefulSetObserved, now_ns: int) -> StatefulSetPlan:
         delete=tuple(ordinals.pods[ordinal] for ordinal in delete),
         # Active pods are deleted gracefully. Finished pods are removed, which needs no grace period.
         remove=tuple(finished[:PODS_PER_RECONCILE_MAX]),
-        # A master with a fast clock may have written a Ready time that is in the future, which would delay
-        # the pod's availability. That time is reset to the present.
+        # A master (control plane server) with a fast clock may have written a Ready time that is in the
+        # future, which would delay the pod's availability. That time is reset to the present.
         reset_ready=ready_in_future(active, min_ready_seconds, now_ns),
     )
     return StatefulSetPlan(actions, next_available_at(active, min_ready_seconds, now_ns), waiting)
@@ -171,8 +172,8 @@ class _Ordinals:
     def to_replace(self, starting: int) -> list[int]:
         """Returns the ordinals of the outdated pods to replace now, the highest first.
 
-        `starting` is the number of pods that this step creates. Replacing an unready pod costs no
-        availability and needs no budget, so a good template can repair the rollout of a bad one.
+        `starting` is the number of pods that this step creates. An unready pod is replaced even if too few
+        pods are available, since that costs no availability. So a good template can repair a bad rollout.
         """
         owner = self._observed.owner
         if owner.spec.updateStrategy.type != "RollingUpdate":
@@ -228,7 +229,7 @@ def new_pod(observed: StatefulSetObserved, ordinal: int) -> core.Pod:
     pod.metadata.labels.update(
         {POD_NAME_LABEL: name, POD_INDEX_LABEL: str(ordinal), REVISION_LABEL: revision.metadata.name}
     )
-    # Gives the pod a volume for the PersistentVolumeClaim of each template.
+    # Gives the pod a volume for its PersistentVolumeClaim from each of the volumeClaimTemplates.
     add_claims(pod.spec, owner.spec.volumeClaimTemplates, name)
     return pod
 
