@@ -89,7 +89,8 @@ class EtcdBackend:
 
     def image_replica_count(self) -> int:
         """Returns how many running masters store images. This master counts even before it is announced."""
-        # `masters` maps API addresses to the masters' names.
+        # `masters` maps API addresses to the masters' names. The name is "" for a master of an older version,
+        # which has no image registry.
         return len({self.gate.keys.name, *filter(None, self._presence.masters.values())})
 
     async def live_addresses(self) -> list[str]:

@@ -58,11 +58,12 @@ class MasterParts:
         self.started_seconds = 0
         # The port of the master's API, once it listens.
         self.port = 0
-        # Returns whether this master is the first to lead after it was stopped gracefully, which means that
-        # all masters were down on purpose. The control plane then does not treat absent nodes as crashed. The
-        # call consumes that fact, so it returns True at most once. See `planned_stop.py`.
+        # Returns whether this master was stopped gracefully and no master has led since, which means that all
+        # masters were down on purpose. The volumes of a node that has not reconnected are then not failed
+        # over to older replicas. The call returns True at most once. See `planned_stop.py`.
         self.consume_planned_stop: Callable[[], bool] = lambda: False
-        # Returns the tasks of this process that run under other supervisors than `supervisor`.
+        # In the parent process, it returns the tasks that are not under `supervisor`: those that run the
+        # child processes and, while this master leads, the health checks and the backups.
         self.extra_actors: Callable[[], Sequence[ActorStatus]] = lambda: ()
         # In a child process, it returns the tasks of the parent process.
         self.parent_actors: Callable[[], Sequence[ActorStatus]] = lambda: ()

@@ -100,7 +100,8 @@ async def run_control_plane(parts: MasterParts) -> None:
     # The master's current settings. They are "live" because a reload can replace them.
     settings = parts.live.value
     store = parts.backend.store
-    # `processes` is 0 for "auto". Splitting is only for the embedded store: on etcd, one adds masters.
+    # `processes` is 0 for "auto". Splitting is only for the embedded store, so the command line refuses a
+    # number above 1 with etcd. There the operator starts more masters instead.
     count = settings.processes or (1 if settings.etcd else process_count_for(machine_resources()))
     # The engine implements the gRPC server. Only Orchestra's own, Http2Server, can pass connections to child
     # processes. The library grpcio cannot.

@@ -84,9 +84,11 @@ class AgentParts:
         self.session = MasterSession(
             settings.masters,
             handler(self),
+            # The masters' addresses that an earlier agent process on this node has saved.
             stored_masters=identity.masters,
             on_unauthorized=identity.on_unauthorized,
             dial=identity.dial,
+            # Returns once the master has stopped answering pings.
             wait_until_silent=lambda stub: channel_of(stub).wait_until_unresponsive(),
             # Whether the connection also carries logs or exec, which a switch to another master would end.
             has_streams=lambda: self.streams.is_busy,
@@ -98,10 +100,12 @@ class AgentParts:
         self.images = ClusterImages(settings, self.session, identity, self.reporter.node_changed)
         # Serves logs, exec, attach, port-forward, image commands and volume copies.
         self.streams: StreamServer = StreamServer(self.registry.get, self.images, lambda: self.context)
+        # Builds the agent's Kubernetes Events, and counts their repetitions.
         self.events = EventCorrelator(settings.name, self.clock)
         # The on-disk copy of the node's objects, from which it starts without a master.
         self.store = NodeStateStore(settings.data_dir / "kept")
-        # Gives Services loopback addresses and names if the node has no pod network.
+        # If the node has no pod network, it gives Services loopback addresses, and writes their names into
+        # the pods' /etc/hosts.
         self.fallback = Fallback(
             settings,
             self.node_port_proxy,
@@ -136,7 +140,8 @@ class AgentParts:
             storage_bytes=self.allocatable.amounts["ephemeral-storage"],
             memory_capacity_bytes=amount_of("memory", capacity["memory"]),
         )
-        # Callbacks with which the network reports changes, and saves its topology and the NetworkPolicies.
+        # Callbacks with which the network reports changes, and saves the address ranges of the cluster and
+        # its nodes, and the NetworkPolicies.
         listener = NetworkListener(
             self.reporter.node_changed,
             self.store.save_network,
@@ -182,6 +187,7 @@ class AgentParts:
             loopback_addresses=self.fallback.places,
             write_service_names=self.fallback.write_names,
         )
+        # Restarts containers after the node's IP address has changed.
         self.address_change = AddressChangeHandler(self.address, self.registry, self.reporter.record)
         self.lease = lease
         # If the spawner (the parent process of all containers) has its own mount namespace, containers get

@@ -31,8 +31,8 @@ def run_master_command(session: Session) -> int:
 
     # `config.live.value` has the current settings, and its `etcd` the addresses of an external etcd cluster.
     if not config.live.value.etcd:
-        # This is the built-in store. `run_master` would import it too, but by then Python's cycle collector
-        # is enabled, which slows imports.
+        # This is the built-in store. `run_master` would import it too, but imports are faster here: Python's
+        # cycle collector is off during start-up, until `run_until_stopped` turns it on.
         import orchestra.master.embedded_backend  # noqa: F401
 
     async def main(stop: asyncio.Event) -> int:

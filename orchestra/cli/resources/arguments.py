@@ -1,8 +1,8 @@
 """Parses the arguments that name resources, as kubectl does: `pods`, `pod/web`, `deploy web api`, `all`.
 
 Built-in kinds are known locally. The server is asked for its custom resources only if an argument needs them,
-which saves a request for most commands. A parameter `custom` has those custom kinds. A server that does not
-support custom resources answers with NotSupported.
+which saves a request for most commands. A parameter `custom` has one `Kind` for each served version of each
+custom resource. A server that does not support custom resources answers with NotSupported.
 
 The server stores each kind in one API version. A "view" is a `Resource` that serves the same objects in
 another version, such as `hpa.v1.autoscaling`. Its attribute `stored` is the kind in the stored version.
@@ -68,7 +68,7 @@ def _suggest_kind(word: str, custom: Sequence[Kind]) -> str:
             name for kind in (*KINDS, *custom) for name in (kind.plural, kind.singular, *kind.short_names)
         ]
         return next(iter(difflib.get_close_matches(word, known, n=1, cutoff=0.7)), "")
-    # Compare the names first: a long common API group would make different names look similar.
+    # Compare the part before the first dot first: a long common API group makes different names look similar.
     alike = [
         kind
         for kind in custom

@@ -189,7 +189,8 @@ async def _read_layout(files: dict[str, Path]) -> list[NamedImage]:
         # Some tools put a whole reference into this annotation, and others only a tag.
         ref = each.annotations.get(_REF, "")
         name = each.annotations.get(_NAME) or (ref if ":" in ref or "/" in ref else "")
-        # `load_tree` follows the descriptor to everything that it refers to, with the two lookup functions.
+        # `load_tree` follows the descriptor to everything that it refers to. It gets the bytes of a manifest
+        # from the first function, and the file of a blob from the second.
         if (image := await load_tree(each, manifest, lambda blob: files.get(_blob_name(blob)))) is None:
             raise FormatError(f"it lacks parts of {name or each.digest!r:.300}")
         found.append(NamedImage(name, image))
@@ -236,6 +237,7 @@ async def write_archive(images: Sequence[NamedImage], file: IO[bytes]) -> None:
     for name, image in images:
         descriptor = image.descriptor._replace(annotations={_NAME: name, _REF: name})
         listed.append(image._replace(descriptor=descriptor))
+        # manifest.json cannot describe an index, so of a multi-platform image it lists only the first image.
         config, *layers = (_blob_name(each.descriptor) for each in image.all_images()[0].blobs)
         for_docker.append({"Config": config, "Layers": layers, "RepoTags": [] if "@" in name else [name]})
     index = index_of(listed)

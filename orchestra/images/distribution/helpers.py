@@ -97,7 +97,7 @@ async def _query_helper(name: str, host: str) -> Login:
     try:
         # `load_object` parses a JSON object. `member` reads one of its keys, and checks the value's type.
         fields = load_object(answer, "its answer", _OUTPUT_BYTES_MAX)
-        # Go matches JSON keys regardless of case.
+        # Docker, like any Go program, matches JSON keys regardless of case.
         fields = {key.lower(): value for key, value in fields.items()}
         user = member(fields, "username", str)
         secret = member(fields, "secret", str)

@@ -86,13 +86,14 @@ def take_over_client_side_fields(
 
     `value` is the JSON of the object after the server-side apply. Returns it and the new managed fields.
 
-    The Update entry that owns the annotation is deleted. Its other fields are mostly defaults, which an
-    applying manager should not own. kubectl achieves the same with additional requests.
+    The Update entry that owns the annotation is deleted, and `owner` gets those of its fields that are in the
+    last applied manifest. The rest are mostly defaults, which an applying manager should not own. kubectl
+    achieves the same with additional requests.
     """
     last = _last_applied_manifest(form, live)
     if last is None:
         return value, entries
-    # `ownable` drops the fields that no manager can own.
+    # `ownable` drops the fields that no manager can own, such as metadata.name and metadata.uid.
     applied_fields = ownable(fields_of(layout_in(form), _without_annotation(last)))
     new_entries = dict(entries)
     for other, entry in entries.items():

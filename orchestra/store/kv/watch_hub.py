@@ -6,7 +6,7 @@ Both implementations of the store use it: `LocalStore` (Orchestra's own) on its 
 
 A watch is a position in the history, not a queue, so slow readers use no extra memory. A write costs one
 dictionary lookup for its key and one for each distinct length of the watched prefixes, however many watches
-there are. Only watches of other ranges are checked one by one.
+there are. Only watches whose range is neither a single key nor a prefix are checked one by one.
 
 A "bookmark" is a batch without events. It tells the reader up to which revision nothing matched. `machine` is
 the source of the history, a `WatchSource`.
@@ -27,7 +27,8 @@ from orchestra.store.mvcc.model import Event
 BATCH_EVENTS = 1024
 # An idle watch gets a bookmark after this many revisions.
 BOOKMARK_REVISIONS = 1024
-# The most batches that are cached for other watches, and the most events in such a batch.
+# The most batches that are cached for watches with the same range and position, and the most events in a
+# cached batch.
 SHARED_BATCHES = 64
 SHARED_EVENTS = 256
 # After more new revisions than this, all watches are woken, instead of matching each event against them.
@@ -60,7 +61,8 @@ class HistoryWatch:
     """One watch, which implements the store's `Watch` protocol: an asynchronous iterator of batches.
 
     A task that serves many watches passes the callback `ready` and calls `take`, instead of iterating.
-    `ready` is called when `take` has a batch, and is called again only after that batch has been taken.
+    `ready` is called when a batch becomes available, and when the watch fails or is closed. It is not called
+    for a batch that is available when the watch is opened or right after a `take`, so check `pending` then.
     """
 
     __slots__ = (
@@ -114,8 +116,8 @@ class HistoryWatch:
 
     async def __anext__(self) -> WatchBatch:
         if self._behind:
-            # Catching up on a long history must not starve other tasks. It counts towards the event loop's
-            # time budget for long API responses.
+            # Catching up on a long history must not starve other tasks. All long API responses share a time
+            # budget in each iteration of the event loop, and `yield_if_due` waits if that is spent.
             await asyncio.sleep(0)
             await yield_if_due(for_response=True)
         while True:

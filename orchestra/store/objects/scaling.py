@@ -2,8 +2,8 @@
 
 Built-in kinds have `spec.replicas`. A custom object keeps its replicas at paths that its
 CustomResourceDefinition declares for each version. For a custom object, the parameter `form` is therefore
-that version (an `orchestra.objects.custom.CustomVersion`), and `form.scale` has the paths. Built-in
-kinds ignore it.
+that version (an `orchestra.objects.custom.CustomVersion`). `form.scale` has the paths, and is printed as its
+specReplicasPath. Built-in kinds ignore `form`.
 """
 
 from typing import Any, Final
@@ -90,9 +90,9 @@ def with_scale(old: Any, scale: autoscaling.Scale, current_replicas: int | None,
         obj.spec.replicas = scale.spec.replicas
         if waking_replicas(obj):
             # Orchestra had scaled this idle workload to zero, and the user now asks for zero explicitly. The
-            # annotation ASLEEP has the replicas with which the next connection would start it again, which
-            # `waking_replicas` returns while `spec.replicas` is 0. The value STAYS_DOWN makes the update
-            # remove that annotation.
+            # annotation ASLEEP has the replicas with which the next connection to one of its Services would
+            # start it again. `waking_replicas` returns that number while `spec.replicas` is 0. The value
+            # STAYS_DOWN makes the update remove the annotation.
             obj.metadata.annotations[ASLEEP] = STAYS_DOWN
         return obj
     if scale.spec.replicas == _UNSET_REPLICAS:

@@ -54,7 +54,7 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
     disk_budget = DiskBudget(folder, thresholds)
 
     def count_work() -> None:
-        """Counts a tar entry, or other work that costs about as much, and checks the limits."""
+        """Counts a tar entry or similar work, such as making a missing directory, and checks the limits."""
         nonlocal entries
         entries += 1
         # The allowed number of entries grows with the compressed size.
@@ -85,6 +85,7 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
     if archive.digester.digest() != layer.diff_id:
         raise LayerRejected("it does not match the diff id in the image's config")
     with (folder / METADATA_FILE).open("w") as file:
-        # `tree.finish` sets the directories' modes and times, and returns further keys for the metadata.
+        # `tree.finish` sets the directories' modes and times. It returns two lists for the metadata: the
+        # directories that have no entry of their own in the archive, and those that contain whiteouts.
         # Release 0.4.0 requires the key `is_opaque`, and may find this layer after a downgrade.
         json.dump({"size_bytes": size_bytes, "is_opaque": False, **tree.finish()}, file)

@@ -15,8 +15,8 @@ from pathlib import Path
 from orchestra.base.errors import OrchestraError
 from orchestra_agent.pods.logs.records import TAG_OFFSET
 
-# How much of a log is read at a time. A chunk is sent to the reader of the log over gRPC, and fits into one
-# HTTP/2 frame. Larger chunks are slower.
+# How much of a log is read at a time. A chunk is sent to the client over gRPC, and fits into one of the
+# HTTP/2 frames of up to 256 KiB that Orchestra sends. Larger chunks are slower.
 CHUNK_BYTES = 240 << 10
 # The most files of one run that are opened.
 _ROTATED_MAX = 100

@@ -14,8 +14,8 @@ sends events, which have no `id`.
 
 **Versions.** The two sides usually run the same version, because an agent upgrades its spawner when it
 connects. They differ if that upgrade fails, or if the package is replaced while an agent runs. So no key is
-ever renamed, and the receiver fills in the keys that an older sender leaves out: the spawner from `defaults`,
-the agent in `runtime.local` and `runtime.client`. Classes named `...Options` list these keys.
+ever renamed, and the receiver fills in the keys that an older sender leaves out: the spawner in its module
+`defaults`, the agent in `runtime.local` and `runtime.client`. Classes named `...Options` list these keys.
 
 After that step every key is present. Read a key as `message["key"]` and never with `.get()`, because mypy
 accepts a misspelled key in `.get()`.
@@ -126,7 +126,7 @@ class ContainerRequest(TypedDict):
     `acknowledge` makes the spawner forget its exit.
     """
 
-    # One run of a container, as POD_UID/CONTAINER/RUN.
+    # One run of a container, as POD_UID/CONTAINER_NAME/RUN. RUN is a number that grows with each restart.
     container: str
 
 
@@ -153,7 +153,8 @@ class OpenOptions(TypedDict):
     sysctls: Mapping[str, str]
     # Whether the pod gets an empty network namespace.
     own_network: bool
-    # With `hostUsers: false`, the file that records the pod's range of user ids. Otherwise "".
+    # With `hostUsers: false`, the path of the file in which the spawner records the range of user ids that it
+    # has reserved for the pod. Otherwise "".
     user_ids: str
 
 
@@ -185,8 +186,8 @@ class StartOptions(TypedDict):
     tty: bool
     # The volume mounts.
     mounts: Sequence[MountRow]
-    # The agent's directory in /proc, in whose mount namespace hostPath volumes are opened. It is "" unless
-    # the agent is root on the host.
+    # The agent's /proc/PID. Through it the spawner opens hostPath volumes in the agent's mount namespace. It
+    # is "" unless the agent is root on the host.
     agent: str
     # A running container whose PID namespace this container joins (targetContainerName), or "".
     beside: str
@@ -288,7 +289,8 @@ class DeathNoticeOptions(TypedDict):
     # For how many seconds the call is held open, so that the master notices if the machine goes down too.
     # With 0 it is made once.
     stays_s: float
-    # The server's name, and the files of the CA bundle, the certificate and the key. Empty for plain text.
+    # Four strings: the master's TLS server name, and the paths of the CA bundle, the client certificate and
+    # its key. Empty for a call without TLS.
     tls: Sequence[str]
 
 
@@ -313,7 +315,10 @@ class LeaseRequest(TypedDict):
 
 
 class DnsRequest(TypedDict):
-    """`dns` asks for the UDP socket and the TCP socket of the node's DNS server."""
+    """`dns` asks for the UDP socket and the TCP socket of the node's DNS server, which runs in the agent.
+
+    The spawner keeps them open, so that queries wait in them while the agent restarts.
+    """
 
     # The IP address to bind.
     host: str
@@ -337,8 +342,8 @@ class KeepListeningRequest(TypedDict):
 class ListOptions(TypedDict):
     """`list` asks for everything that a new agent takes over."""
 
-    # As in StartOptions. Unless it is "", the spawner from now on unmounts its own copies of the file systems
-    # that disappear from this agent's mount namespace.
+    # The agent's /proc/PID, or "". The spawner's mount namespace has a copy of each of the node's mounts.
+    # Given this path, the spawner from now on unmounts a copy when the agent no longer sees its original.
     agent: str
     # Whether to test if pods can have user namespaces, which takes a fork.
     try_users: bool
@@ -430,7 +435,8 @@ class ExecuteStreamingReply(Reply):
 class StatsReplyOptions(TypedDict):
     """The keys of StatsReply that an older spawner leaves out."""
 
-    # The directory of the node's cgroup, by controller. cgroup v2 has one, under "".
+    # The directory of the cgroup that contains all of the node's pods, by controller. cgroup v2 has only one
+    # directory, under the key "".
     folders: Mapping[str, str]
     # The spawner's own pid.
     pid: int
@@ -508,7 +514,7 @@ class ListReplyOptions(TypedDict):
     groups: int
     # Why cgroups or some of their controllers are missing, or "".
     groups_missing: str
-    # Which of the controllers memory, cpu and pids are missing. None is the default, and is never sent.
+    # Which of the controllers memory, cpu and pids are missing. The agent fills in None if the key is absent.
     groups_lacking: Sequence[str] | None
     # When the node's lease expires, by CLOCK_BOOTTIME.
     lease_ns: int

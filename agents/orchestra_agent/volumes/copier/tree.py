@@ -80,7 +80,11 @@ def handle_of(fd: int) -> str:
 
 @contextlib.contextmanager
 def errors_with_path(path: bytes) -> Iterator[None]:
-    """Turns an OSError into an OrchestraError that names `path`, instead of a meaningless /proc/self/fd/N."""
+    """Turns an OSError into an OrchestraError that names `path`, instead of a meaningless /proc/self/fd/N.
+
+    A full disk or quota raises NoSpaceForCopy. A ConnectionError passes unchanged, because it comes from the
+    connection to the other node and not from the file.
+    """
     try:
         yield
     except ConnectionError:
@@ -95,7 +99,8 @@ def walk(root: Path) -> Iterator[TreeItem]:
     """Yields everything in a tree, sorted by name, each directory before its content."""
     # The first path of each file that has several hard links, by device and inode.
     linked: dict[tuple[int, int], bytes] = {}
-    # The open files from the root down: the file descriptor, the path, and the names not visited yet.
+    # The root, the directories on the way to the current file, and last that file. Each level has a file
+    # descriptor, a path and, for a directory, the names in it that have not been visited yet.
     levels: list[tuple[int, bytes, list[bytes]]] = [(os.open(root, os.O_PATH | os.O_DIRECTORY), b"", [])]
     try:
         while levels:
@@ -233,7 +238,7 @@ def checksum(tree: Tree) -> str:
 
 
 def _with_clamped_mtime(entry: Entry) -> Entry:
-    """Clamps a modification time to the years 1901 to 2262. File systems truncate other times differently."""
+    """Clamps a modification time to the years 1901 to 2262, outside of which file systems disagree."""
     if not entry.mtime_far_seconds and entry.mtime_ns >= _EARLIEST_NS:
         return entry
     clamped = Entry()

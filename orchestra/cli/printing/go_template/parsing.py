@@ -92,7 +92,7 @@ class Parser:
             raise TemplateError(f"expected {text} in place of {self._peek().text:.40}")
 
     def _body(self, depth: int, *, in_loop: bool) -> tuple[Body, str]:
-        """Parses text and actions. Returns them, and what ended them: "else", "end", or "" at the end."""
+        """Parses text and actions. Returns them, and what ended them: "else", "end", or "" (end of input)."""
         check_depth(depth)
         body: list[str | Action] = []
         for part in self._parts:

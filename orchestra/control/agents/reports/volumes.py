@@ -133,7 +133,7 @@ class VolumeReportWriter:
             else:
                 log.debug("cannot write a volume report yet", node=self._node, why=error)
                 self._waiting.setdefault(name, report)
-                # Another worker runs `_step` during this sleep.
+                # The pool starts an extra worker for this sleep, so other volumes' reports are still written.
                 await sleep_with_replacement(self._backoff.next_ms() / 1000)
         else:
             self._backoff.reset()
@@ -169,7 +169,10 @@ class VolumeReportWriter:
             self._recorder.record(volume, "Warning", "VolumeFound", notice, host=self._node)
 
     async def _remove_pods(self, volume: storage.PersistentVolume, node: str) -> None:
-        """Force-deletes the volume's pods on its former node. They had stopped before the volume moved."""
+        """Force-deletes the volume's pods on `node`, from which the volume has moved since the backup.
+
+        The restored store still has these pods, but they had stopped before the volume moved.
+        """
         namespace, claim = claim_of(volume)
         for pod in self._pods.by_index(BY_NODE, node):
             if pod.metadata.namespace == namespace and claim in volumes.claim_names(pod):

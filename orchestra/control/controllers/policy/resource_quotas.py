@@ -111,7 +111,8 @@ class QuotasReconciler:
         now_ns = self._context.clock.wall_ns()
         used = dict.fromkeys(quota.spec.hard, ZERO)
         usages = self._usages.setdefault(key, {})
-        # For each kind, the next time at which a terminating pod stops counting, or None.
+        # For each kind, the next time at which a terminating pod's grace period ends, or None. From then on
+        # that pod counts only towards `count/pods`.
         expiries_ns = []
         object_count = 0
         # `stored` returns all kinds that the store holds, both built-in and custom.
@@ -119,6 +120,7 @@ class QuotasReconciler:
             cache = self._cache(kind)
             await cache.wait_revision(int(quota.metadata.resourceVersion))
             usage = usages.get(kind)
+            # A custom kind that is removed and added again gets a new informer, and is counted from scratch.
             if usage is None or usage.cache is not cache:
                 usage = usages[kind] = _KindUsage(
                     cache, quotas.UsageTally(quota, kind), dict.fromkeys(cache.names(key[0]))

@@ -377,10 +377,11 @@ def _path_of(match: bytes) -> str:
 
 
 def _conflict_problems(conflicts: list[RouteConflict]) -> Iterator[Problem]:
-    """Yields a problem for each conflict that an Ingress has lost. HTTP and HTTPS yield the same ones.
+    """Yields a problem for each conflict that an Ingress has lost.
 
     A conflict's `winner` is the older source that is served instead, or "" if the host would exceed its
-    limits. Its `match` is the encoded rule that is not served, or None if it is not about one rule.
+    limits. Its `match` is the encoded rule that is not served, or None if a certificate or all rules for the
+    host are not served. A rule that loses on both fronts yields the same problem twice.
     """
     for conflict in conflicts:
         host = conflict.host.name or "all hosts"

@@ -63,7 +63,8 @@ class EntryPoint:
     rules: Sequence[RouteRule] = ()
     # Whether Orchestra's proxy serves it, as opposed to another controller.
     is_ours: bool = False
-    # For a route: the hosts for which its listeners pass it requests. They replace the hosts of its rules.
+    # For a route: the hosts for which its listeners pass it requests. `orchestra why` matches a request's
+    # host against these instead of the hosts in `rules`. None for an Ingress or a Gateway.
     hosts: Sequence[str] | None = None
 
 
@@ -98,10 +99,12 @@ class EntryPointChecks:
     def __init__(self, sources: InsightSources, now_ns: int) -> None:
         # The hub holds this master's connections to the nodes, and also its informers.
         self._informers = sources.hub.informers
-        # The state of the Ingress and Gateway controllers, or None if they have not been needed yet.
+        # The state of the Ingress and Gateway controllers. They start on demand, and it is None until then.
         self._edge = sources.edge()
+        # The informers of the Gateway API's objects, by the name of their kind, such as "Gateway".
         self._caches: Mapping[str, Informer] = {} if self._edge is None else self._edge.gateway_caches
         self._now_ns = now_ns
+        # The names of the IngressClasses whose Ingresses Orchestra serves.
         self._served_classes = served_names(self._informers.of(kinds.INGRESS_CLASS).list())
         self._gateways: dict[Key, _CheckedGateway | None] = {}
 
@@ -210,6 +213,7 @@ class EntryPointChecks:
         status = content.get("status", {})
         classes = self._caches.get(GATEWAY_CLASS)
         gateway_class = None if classes is None else classes.get("", spec["gatewayClassName"])
+        # CONTROLLER is the controllerName of Orchestra's own Gateway controller.
         is_ours = (
             gateway_class is not None and content_of(gateway_class)["spec"]["controllerName"] == CONTROLLER
         )

@@ -113,7 +113,7 @@ async def advise(
         return None
     step = pb.Step(text=f"No node takes it: {describe_obstacle(result.answer)}.")
     for advice in result.answer.advice:
-        # Without a default namespace, the commands always name the pod's.
+        # The commands would leave out `-n` for a pod in `namespace`. With "" they always have that flag.
         text, commands = describe_advice(result.answer, advice, namespace="")
         step.advice.add(text=as_sentence(text), commands=commands)
     return step

@@ -69,7 +69,7 @@ class _Bindings:
     """The types that have been inferred for the type variables of one expression."""
 
     def __init__(self) -> None:
-        # The type of each variable, by the variable's name.
+        # The type to which each type variable is bound, by the type variable's name.
         self._bound: dict[str, CelType] = {}
         # The bindings that the current `unify` has changed: the name, and the previous type or None.
         self._undo: list[tuple[str, CelType | None]] = []
@@ -153,7 +153,7 @@ class _Bindings:
         return True
 
     def _occurs(self, parameter: CelType, inside: CelType) -> bool:
-        """The occurs check: whether `inside` contains the variable, so that binding it would be circular."""
+        """The occurs check: whether `inside` contains `parameter`, so that binding it would be circular."""
         if not inside.is_generic:
             return False
         # Called only to enforce the limits on size and steps.
@@ -219,6 +219,7 @@ class _Checker:
             case "fold":
                 node_type = self._check_fold(node)
             case _:
+                # The kind "message", a literal such as `Name{field: 1}`. No message type is ever declared.
                 node_type = self._report_undeclared(node)
         node.type = self.bindings.substitute(node_type)
         return node.type

@@ -58,7 +58,7 @@ class LocalCallers:
         return self._check_most_recent(*addresses) or await asyncio.to_thread(self._search, *addresses)
 
     def _check_most_recent(self, local_address: tuple[Any, ...], peer: tuple[Any, ...]) -> User | None:
-        """Checks only the most recent caller's process, on the event loop.
+        """Checks only the process that was last added to `_recent_pids`, on the event loop.
 
         That is faster than a thread, which has to wait for the GIL after each system call on a busy loop.
         """

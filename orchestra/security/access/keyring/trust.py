@@ -27,7 +27,9 @@ from orchestra.security.pki.certificates import authority_certificate
 from orchestra.security.pki.encryption import KEY_BYTES
 from orchestra.security.pki.keys import key_id, new_key, public_key_of, wrap
 
-# Each authority adds a certificate to every handshake. A machine that misses more rotations must join again.
+# Each authority adds a cross-certificate, signed by its predecessor, to every TLS handshake, so that a
+# machine that knows only an older authority can verify it. A machine that misses more rotations must join
+# again.
 AUTHORITIES_MAX: Final = 16
 SECRET_KEYS_MAX: Final = 1024
 # How many names of removed masters the record keeps in `former`. Those masters still have the earlier keys.
@@ -86,7 +88,7 @@ def export_keyring(trust: pb.Trust, keyring: pb.Keyring) -> pb.Keyring:
 
 
 def retire_authorities(trust: pb.Trust, members: Collection[str] = ()) -> None:
-    """Retires all authorities but the newest, and stops trusting the keys of removed masters."""
+    """Retires all authorities but the newest, and drops removed masters' public keys from the record."""
     _drop_removed_masters(trust, members)
     for authority in trust.authorities[:-1]:
         authority.retired = True

@@ -150,8 +150,8 @@ class FlowClassifier:
         @lru_cache(_CACHED_USERS_MAX)
         def rules_of(name: str, groups: tuple[str, ...]) -> Sequence[_Rule]:
             # A machine that joins the cluster authenticates with a join token (like a bootstrap token). It is
-            # left out of system:authenticated, so that it does not get that group's permissions. It is
-            # classified as a member anyway, so that many joining machines are queued and not rejected.
+            # left out of system:authenticated, so that it does not get that group's permissions. The group is
+            # added here, because otherwise joining machines would fall to `catch-all`, which has no queue.
             groups = groups if UNAUTHENTICATED in groups else (*groups, AUTHENTICATED)
             return [each for each in rules if each.has_subject(name, groups)]
 

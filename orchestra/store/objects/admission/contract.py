@@ -41,7 +41,10 @@ def is_crd_or_custom(kind: Kind) -> bool:
 
 
 async def run_in_thread_if_long(is_long: bool, step: Callable[[], T]) -> T:
-    """Runs a pure step. If `is_long`, it runs in a thread, through the thread queue named "objects"."""
+    """Runs a pure step, in a thread if `is_long`.
+
+    "objects" is the name of a queue. The long steps of one queue run one at a time.
+    """
     return await compute_in_thread_if(is_long, step, "objects")
 
 
@@ -49,7 +52,7 @@ async def run_pure_for_kind(kind: Kind, is_long: bool, step: Callable[[], T]) ->
     """Runs a pure step on an object of `kind`, in a thread if `is_long`.
 
     A step on a CustomResourceDefinition or a custom object can take seconds. Built-in kinds have their own
-    thread queue, so that the status update of a large pod does not wait for such a step.
+    queue, so that the status update of a large pod does not wait for such a step.
     """
     return await compute_in_thread_if(
         is_long, step, "objects" if is_crd_or_custom(kind) else "built-in objects"
@@ -105,8 +108,8 @@ class Request(Generic[ObjectT_co]):
     is_reviewed: bool = False
     # Whether a plugin or a webhook may have changed the object.
     is_mutated: bool = False
-    # Whether the object is a copy of an admitted one and has its preconditions, so that only the commit is
-    # left. See `verbs/pod_batches.py`.
+    # Whether the object is a pod that was copied from an already admitted pod of the same template. The write
+    # then reuses that pod's `preconditions`, and skips all steps but the commit. See `verbs/pod_batches.py`.
     is_preadmitted: bool = False
 
     @property

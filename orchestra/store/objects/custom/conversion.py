@@ -101,7 +101,7 @@ class Converter:
                 sum(obj.ByteSize() for obj in objects) > OFFLOAD_THRESHOLD_BYTES, review.request
             )
             # `AUTHOR` describes who makes the current write. If that is a controller's worker task, `waiting`
-            # lets the controller start another one while this one waits for the webhook.
+            # lets the controller start another worker while this one waits for the webhook.
             with AUTHOR.get().waiting():
                 response_body = await self._remote.post(
                     webhook.clientConfig, body, seconds=WEBHOOK_SECONDS, limit=2 * len(body) + _GROWTH_BYTES
@@ -128,7 +128,10 @@ def batches(items: Sequence[T], size_of: Callable[[T], int]) -> Iterator[Sequenc
 
 
 def _needs_thread(pairs: "Sequence[tuple[CustomVersion, custom.CustomObject]]") -> bool:
-    """Returns whether pruning these objects, each by its version, is slow enough to need a thread."""
+    """Returns whether pruning these objects is slow enough to need a thread.
+
+    Each object is paired with the version by which it is pruned, which need not be the target version.
+    """
     size = sum(obj.ByteSize() for _, obj in pairs)
     # A version is slow to load while its schema is large and has not been compiled yet.
     return size > OFFLOAD_THRESHOLD_BYTES or any(form.is_slow_to_load for form, _ in pairs)
@@ -147,11 +150,15 @@ def _prune_and_default(
 
 
 def _stored_version(obj: "custom.CustomObject", form: CustomVersion) -> CustomVersion:
-    """Returns the version in which an object is stored. Raises: InternalError if the CRD no longer has it."""
+    """Returns the version in which an object is stored, or `form` if the CRD does not have that version.
+
+    Raises: InternalError instead, if the CRD has a webhook and no longer has the object's version.
+    """
     definition = form.definition
     stored_version: CustomVersion | None = definition.versions.get(obj.apiVersion)
-    # The placeholder for a deleted object in a watch event has only its name, and no real version. It has
-    # the apiVersion of `form.stored`, the Kind under which the objects are stored.
+    # If a deleted object's last state has been compacted, its watch event has an object with only the name
+    # and the namespace. That is no error. Its apiVersion need not be a version of the CRD: it comes from
+    # `form.stored`, the `Kind` that describes how the store keeps the CRD's objects.
     if stored_version is None and definition.webhook and obj.apiVersion != form.stored.api_version:
         raise InternalError(
             f"request to convert CR from an invalid group/version: {obj.apiVersion}. {form.resource} "

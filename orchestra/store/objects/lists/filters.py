@@ -30,7 +30,8 @@ from orchestra.store.objects.encoding import ObjectDecoder
 EXCERPTS_MIN_OBJECTS: Final = 16
 # Of a larger object, only the metadata is decoded if the selectors need no more.
 _LARGE_BYTES: Final = 256 << 10
-# A list yields to the event loop after at most this many keys or bytes. A larger object is a step by itself.
+# A list is filtered in steps of at most this many keys and bytes, and may yield to the event loop between
+# them. An object of more than _STEP_BYTES is a step by itself.
 _STEP_KEYS: Final = 500
 _STEP_BYTES: Final = 1 << 20
 # The size limit of the cache of results by excerpt.
@@ -70,6 +71,7 @@ class Filter(Generic[ObjectT_co]):
         if self.fields is not None:
             yield from self.fields.required_substrings(self.kind.message)
         if self.labels is not None:
+            # `exact` returns the labels for which the selector allows only one value.
             for key, value in self.labels.exact().items():
                 yield from (value, key)
 
