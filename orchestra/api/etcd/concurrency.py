@@ -111,7 +111,7 @@ async def _wait_for_deletion(store: Store, key: bytes, revision: int) -> None:
 
 
 async def clean_up(store: Store, *writes: Op, guards: tuple[Compare, ...] = ()) -> None:
-    """Writes on behalf of a caller that has given up or disconnected, if the comparisons in `guards` hold."""
+    """Runs `writes`, which delete the key of a caller that has given up or disconnected, if `guards` hold."""
     try:
         async with asyncio.timeout(CLEAN_UP_SECONDS):
             await store.txn(Txn(guards, writes))

@@ -69,8 +69,9 @@ def run_agent_command(session: Session) -> int:
     from orchestra_agent.main import run_agent
     from orchestra_agent.runtime.spawner.linux.process_tags import tag_as_relay
 
-    # A master trusts local processes of its own system user without credentials. The tag excludes the agent
-    # from that trust, because the agent relays other users' connections.
+    # A master trusts local processes of its own system user without credentials. That must not apply to the
+    # agent, which relays other users' connections. So this call lowers an unused resource limit of the
+    # process (RLIMIT_LOCKS), by which a master recognizes an agent.
     tag_as_relay(True)
     if os.geteuid():
         from orchestra_agent.network.rootless.setup import enter_namespaces
@@ -98,8 +99,8 @@ def _data_dir(options: Any) -> Path:
 def _node_log_dir(options: Any) -> Path | None:
     """Returns the directory for log shippers, or None.
 
-    Only the machine's installed agent writes to /var/log by default. Other agents may share the machine, or
-    run in tests.
+    Only the agent that is installed as a system service writes to /var/log by default. Other agents may share
+    the machine, or run in tests.
     """
     from orchestra.hosts.services.layout import AGENT, DATA_DIRS
     from orchestra_agent.node import user_ids
@@ -390,6 +391,7 @@ FLAGS = (
     METRICS_LISTEN,
     Flag(
         "health-port",
+        # Port 10249 is kube-proxy's status port, on which the agent listens too.
         "The port for load balancers' /healthz, as with kube-proxy. 0 disables it, and also port 10249.",
         type="int",
         default=10256,

@@ -51,7 +51,7 @@ def pack(
     """Packs a file, or a directory with its content, under `name`. Symbolic links stay links.
 
     With `holes`, sparse files are packed in GNU tar's sparse format. Use it only for a receiver that knows
-    the format: other programs would unpack the list of holes as content.
+    the format: other programs would unpack the list of data ranges as content.
     Raises: OSError if the source cannot be read. Unreadable files inside it are skipped with a warning.
     """
     with tarfile.open(fileobj=to, mode="w|", bufsize=BLOCK_BYTES, format=tarfile.PAX_FORMAT) as archive:  # type: ignore[call-overload]
@@ -119,7 +119,7 @@ def _data_ranges(file: BinaryIO, size: int) -> list[tuple[int, int]]:
 
 
 def _mark_sparse(member: tarfile.TarInfo, pieces: list[tuple[int, int]]) -> bytes:
-    """Marks a member as sparse, and returns the block that precedes its data.
+    """Marks a member as sparse, and returns the list of its data ranges, encoded to precede its data.
 
     Source: GNU tar, "PAX Format, Version 1.0" of sparse files.
     """
@@ -170,7 +170,7 @@ class _FixedSizeReader:
 
 
 def unpack(stream: ReadableStream, base: str, target: Path, warn: Callable[[str], None]) -> int:
-    """Unpacks the archive's entries below `base` to `target`. Returns their number.
+    """Unpacks the file or directory named `base` in the archive to `target`. Returns the number of entries.
 
     Nothing is written outside of `target`: links that lead out of it are skipped. Holes stay holes.
     Raises: OrchestraError for a name that would leave `target`. After all other entries are unpacked, it

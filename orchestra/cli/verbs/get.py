@@ -106,8 +106,8 @@ def _print_tables(
 def _print_sleeping_hint(session: Session, objects: Sequence[ApiObject]) -> None:
     """Names the sleeping workloads on standard error.
 
-    The table cannot show them, because scripts expect kubectl's columns. There they look like any workload
-    with 0 replicas.
+    The table cannot show that they are asleep, because scripts expect kubectl's columns. There they look like
+    any workload with 0 replicas.
     """
     from orchestra.objects.validation.workload.scale_to_zero import SCALE_TO_ZERO_KINDS
 
@@ -147,9 +147,9 @@ async def _get(session: Session) -> int:
             options.field_selector = view.stored_selector(options.field_selector)
     if options.watch or options.watch_only:
         return await _watch(session, output, selection)
-    # A kind without names is enough, and custom resources are included. `found.failures` has the errors for
-    # missing objects and for manifests that cannot be parsed. `found.as_list` means that the command line has
-    # asked for a list, so that even a single object is printed as one.
+    # The arguments may name just a kind, without object names, and that kind may be custom. `found.failures`
+    # has the errors for missing objects and for manifests that cannot be parsed. `found.as_list` means that
+    # the command line has asked for a list, so that even a single object is printed as one.
     found = await find(session, need_names=False, custom=True)
     if options.ignore_not_found:
         found.ignore_missing()

@@ -25,6 +25,7 @@ async def write_kubeconfig(session: Session) -> int:
     session.reject_arguments()
     options = session.options
     credentials = session.credentials
+    # The server and the namespace that this command uses. The namespace is "explicit" if it comes from -n.
     settings = session.settings
     if credentials.as_user or credentials.as_groups:
         raise UsageError("a kubeconfig has your own credentials: give --as to kubectl")

@@ -35,7 +35,8 @@ class Pace:
     keepalive: Keepalive
     is_large: bool = True
     # Added to the duration of each node's lease, to cover the time that all agents need to reach a new
-    # leader. An agent runs pods that must never run twice only while it holds that lease.
+    # leader. This lease is no Lease object, but a time-limited permission that the leader renews by answering
+    # heartbeats. An agent needs it to run pods that must never run twice, such as those of StatefulSets.
     lease_extension_ms: int = 0
 
     @property
@@ -59,8 +60,8 @@ _LARGE_PACES: Final = (
     (25, Pace(20_000, LARGE_CLUSTER_KEEPALIVE, lease_extension_ms=LEASE_EXTENSION_MS_MAX)),
     (10, Pace(15_000, Keepalive(3000, 4000, without_calls=True), lease_extension_ms=30_000)),
     (3, Pace(10_000, Keepalive(2000, 3000, without_calls=True))),
-    # Even this pace has a longer ping timeout than a small cluster's. Agents derive from the difference how
-    # much longer they wait for a master that is busy with the TLS handshakes of other agents.
+    # Even this pace has a longer ping timeout than a small cluster's. Agents extend their timeouts for
+    # connecting in proportion to that excess, because a master may be busy with other agents' TLS handshakes.
     (1, Pace(5000, Keepalive(1000, 2500, without_calls=True))),
 )
 

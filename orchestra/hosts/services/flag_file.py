@@ -18,7 +18,7 @@ from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.objects.syntax.settings import NULL, compose
 from orchestra.objects.syntax.tree import Unreadable
 
-# The limit on a file's size is not enough, because YAML aliases let each key repeat a large value.
+# The caller's limit on the file's size is not enough, because YAML aliases let each key repeat a large value.
 _KEYS_MAX = 200
 
 

@@ -34,7 +34,7 @@ class BackupJob:
     location: Location
     # How many backups to keep. 0 keeps all.
     keep: int
-    # The master's key file, with which the trial restore decrypts Secrets.
+    # The file with the master's keys for encryption at rest. The trial restore decrypts Secrets with them.
     key_file: Path
 
 
@@ -76,6 +76,7 @@ async def run_in_child(job: BackupJob) -> BackupOutcome:
     if code:
         why = "was killed, perhaps for lack of memory" if code < 0 else "has failed: see the master's log"
         raise OrchestraError(f"the process that stores and verifies the backup {why}")
+    # A string is the error message of a job that has failed.
     outcome: BackupOutcome | str = pickle.loads(answer)
     if isinstance(outcome, str):
         raise OrchestraError(outcome)

@@ -134,7 +134,7 @@ class ProcessLink(asyncio.Protocol):
         self._streams: dict[int, LinkStream] = {}
         # The tasks that serve the peer's calls and streams, by the peer's id.
         self._serving: dict[int, asyncio.Task[None]] = {}
-        # For each stream served here: a future that completes when the peer has read the last item sent.
+        # For each stream served here: a future that completes when the peer has read the latest item.
         self._unread: dict[int, asyncio.Future[None]] = {}
 
     def notify(self, method: str, *arguments: object) -> None:

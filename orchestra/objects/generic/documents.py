@@ -43,8 +43,8 @@ def object_of(form: Resource, document: dict[str, Any], *, strict: bool = False)
     Raises: BadRequest.
     """
     body = {name: value for name, value in document.items() if name not in ("apiVersion", "kind")}
-    # `managedFields: []` asks for a reset. `with_explicit_reset` keeps that request from being lost in
-    # protobuf, where an empty list is the same as none.
+    # `managedFields: []` asks to clear the managed fields. `with_explicit_reset` rewrites it as `[{}]`, which
+    # means the same, because in protobuf an empty list cannot be distinguished from a missing one.
     decoded = decode(form.message, with_explicit_reset(body), strict=strict)
     # `clear_zeros` normalizes the message to what Kubernetes would see: for example, it unsets a field with a
     # zero value unless the field is a pointer in Go. `adopt` records the kind in a custom object, because all

@@ -67,8 +67,8 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
 
         errors.check_required("provisioner", obj.provisioner, lambda text: names.qualified_name(text.lower()))
         validate_parameters(errors, obj.parameters)
-        # PROVISIONER is Orchestra's built-in provisioner. The parameter is the directory for its volumes on
-        # the nodes.
+        # PROVISIONER is Orchestra's built-in provisioner. Its parameter FOLDER_PARAMETER is the directory on
+        # the nodes in which it creates volumes.
         folder = obj.parameters.get(FOLDER_PARAMETER, "/")
         if obj.provisioner == PROVISIONER and (not folder.startswith("/") or ".." in folder.split("/")):
             errors.invalid(f"parameters[{FOLDER_PARAMETER}]", folder, "must be an absolute path without '..'")

@@ -20,7 +20,8 @@ from orchestra.base.errors import BadRequest
 from orchestra.security.pki.certificates import base_certificate
 from orchestra.security.pki.keys import key_id, load_private, public_key_of
 
-# Apple's systems reject a lifetime of more than 825 days, even under a root that the user has added.
+# The lifetime of a site's certificate. It must not exceed 825 days: Apple's systems reject a longer one, even
+# under a root that the user has added.
 LIFE_SECONDS: Final = 90 * 86400
 # A certificate is valid from this long before it was issued, for clients whose clocks are behind.
 BACKDATE_SECONDS: Final = 86400

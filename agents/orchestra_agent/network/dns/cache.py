@@ -122,7 +122,7 @@ def _entry_bytes(question: DnsQuestion, entry: _Entry) -> int:
 
 
 def _normalized(answer: DnsAnswer) -> DnsAnswer:
-    """Caps the TTLs, and removes the authority's NS records, which would only cause truncation."""
+    """Caps the TTLs, and removes the authority's NS records, which might make a reply too long for UDP."""
     authority = [record for record in answer.authority if record.rtype != QTYPE.NS]
     for record in (*answer.records, *authority, *answer.additional):
         record.ttl = min(record.ttl, TTL_MAX_S)

@@ -13,7 +13,8 @@ Service is scaled to zero until a pod listens, and it `holds` new connections un
 too. The gates share one `HeldConnections`, which asks for the scaling up and holds at most HELD_MAX
 connections.
 
-HELD is the name of the folder with the backup sockets, and RELEASED that of the frontend's socket.
+HAProxy runs in a pod. In its folder, HELD is the name of the subfolder with the backup sockets, and RELEASED
+that of the frontend's socket. A backend's *key* is a digest of its settings, by which HAProxy looks it up.
 `short_path` yields a path that fits the length limit of Unix sockets. A `ProxySide` is the asyncio protocol
 for one of two spliced connections, and `join` makes it forward its data to the other.
 """
@@ -84,7 +85,7 @@ class RequestHolder:
         hidden = {}
         for port, service in services.items():
             if port not in self._gates:
-                # A connection whose client has closed its direction counts as abandoned.
+                # A connection whose client has shut down its sending side counts as abandoned.
                 self._gates[port] = ConnectionGate(
                     self._held_connections, service, self._changed, waits_for_half_closed=False
                 )

@@ -42,7 +42,7 @@ from orchestra_agent.network.load_balancer.link_sockets import LinkSockets
 
 # At most this many announcements are sent each millisecond, because receivers drop longer bursts.
 _BURST: Final = 16
-# How often the thread updates `status`.
+# The least time between two updates of `status`. The thread does not wake up just for an update.
 _REPORT_MS: Final = 400
 # An address is reported as unheld only if it was so at this many updates in a row, about five seconds. A new
 # Service's pods need a moment to start.

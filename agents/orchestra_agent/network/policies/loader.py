@@ -34,7 +34,7 @@ class PolicyLoader:
         self.record: Callable[[core.Pod, RecordEvent], None] = lambda _pod, _event: None
         self.changed: Callable[[], None] = lambda: None
         # Each pod by uid, with its primary IP address. The address is None until it is known, and "" for a
-        # pod that has ended up in the node's network. Pods with `hostNetwork` are not tracked.
+        # pod that got no network namespace of its own. Pods with `hostNetwork` are not tracked.
         self._pods: dict[str, tuple[core.Pod, str | None]] = {}
         self._layout: NetworkLayout | None = None
         self._enforcer: Enforcer | None = None
@@ -135,8 +135,8 @@ class PolicyLoader:
     async def enforce(self, uid: str, *, was_selected: bool) -> None:
         """Returns once a pod's policies are in force. Raises: OSError, with the reason.
 
-        `was_selected` means that policies selected the pod before the agent's restart. They may not have been
-        saved.
+        `was_selected` means that policies selected the pod before the agent's restart. If none selects it
+        now, those policies may not have been saved, so this raises until a master has sent its snapshot.
         """
         if not self._is_synced and (self._is_lost or (was_selected and not self.selects(uid))):
             raise OSError("the pod waits for a master, because the node has lost its network policies")

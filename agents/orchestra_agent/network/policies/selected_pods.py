@@ -47,7 +47,7 @@ class SelectedPods:
     def set_pod(self, pod: core.Pod, number: int | None) -> bool:
         """Adds or replaces a pod. Returns whether that makes a difference to what is enforced.
 
-        A pinned pod stays pinned if it is the same object as before, since then only its number has changed.
+        A pinned pod stays pinned if `pod` is the same Python object as before: only its number is then new.
         """
         entry = self._entries.setdefault(pod.metadata.uid, PodPolicyEntry(pod, None, None))
         entry.is_pinned = entry.is_pinned and pod is entry.pod

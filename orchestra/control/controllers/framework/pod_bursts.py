@@ -81,7 +81,7 @@ class PodBursts:
         return is_rate_high or now_ns < self._overloaded_until_ns
 
     def cooldown_ns(self) -> int:
-        """Returns the minimum time between two reconciles of one key. It is 0 outside of a burst."""
+        """Returns the minimum time between two reconciles of one work queue key. It is 0 outside a burst."""
         now_ns = self._clock.monotonic_ns()
         count = self._count_at(now_ns)
         if now_ns < self._overloaded_until_ns:

@@ -14,7 +14,8 @@ pod is a state of the same kind, with a short `status` text. For GRACE_NS after 
 missing counts as in progress, and not as a fault.
 
 A workload "sleeps" if Orchestra has scaled it to zero because it was unused. The next connection then scales
-it up again, to its `waking_replicas`. "The proxy" is the nodes' HTTP proxy for Ingresses and Gateways.
+it up again, to its `waking_replicas`. "The proxy" is the nodes' HTTP proxy for Ingresses and Gateways. A
+"route" is an Ingress, an HTTPRoute or a GRPCRoute, and the "backend" of one of its rules is a Service's port.
 """
 
 from collections.abc import Iterator, Sequence
@@ -93,9 +94,9 @@ class _Endpoints:
 
     # How many ready endpoints each port has, by the port's name.
     counts: dict[str, int] = field(default_factory=dict)
-    # Up to SAMPLE_MAX of them.
+    # Up to SAMPLE_MAX of the ready endpoints.
     sample: list[_Endpoint] = field(default_factory=list)
-    # Whether the Service's workload may sleep.
+    # Whether the Service's workload may sleep, which an annotation of its EndpointSlices says.
     may_sleep: bool = False
     # If no pod is ready: the cached explanation, which all ports share. It is None until it is first needed.
     no_ready_pods: Observation | None = None
@@ -251,6 +252,7 @@ class ServiceChecks:
         self, service: core.Service, port: core.ServicePort, pod: core.Pod
     ) -> Observation:
         """Explains why the EndpointSlices have ready pods, but not this port."""
+        # `is_declared` is true if the targetPort is a number, or the name of one of the pod's ports.
         if target_ports.is_declared(port, pod):
             return Observation(pb.BUSY, f"Its port {port.port} is about to get its endpoints.", is_minor=True)
         # The targetPort is a name that no ready pod has.

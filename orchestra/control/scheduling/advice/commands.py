@@ -1,8 +1,8 @@
 """Builds the `orchestra` commands that `orchestra why` suggests for changing a pod's or a workload's spec.
 
 `orchestra why` can explain why a pod is not scheduled. A command is a tuple of arguments, without the
-program's name. They are the same as kubectl's. The "subject" is what the user asks about, and its "source" is
-the pod or workload as an API object.
+program's name, in kubectl's syntax. The "subject" is what the user asks about, and its "source" is the pod or
+workload as an API object.
 """
 
 import json

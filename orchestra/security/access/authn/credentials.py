@@ -5,8 +5,9 @@ plane server). The gRPC services in `api/grpc/security` and the signer of Certif
 module. Each write is a function `plan`, which reads the cache and returns (credentials to write, credentials
 to remove). The cache runs it again after a conflict.
 
-A node's credential has the ID of the join token that it used in `token`. Its `version` is the version of the
-cluster's CA certificates that the node has confirmed to have stored.
+A credential stores only the ID and the hash of its bearer token. The field `token` of a node's credential is
+the ID of the join token that the node used. Its `version` is the version of the cluster's CA certificates
+that the node has confirmed to have stored.
 """
 
 import os
@@ -30,7 +31,7 @@ _GROUPS_MAX: Final = 64
 _EXPIRED_RETENTION_SECONDS: Final = 7 * 86400
 # A machine that has just joined reserves its name for this long, until its Node object exists.
 _NAME_RESERVATION_SECONDS: Final = 120
-# The removals in one change. A transaction has at most 128 operations.
+# The most credentials that one write removes, because a transaction of the store has at most 128 operations.
 _REMOVALS_MAX: Final = 100
 
 
@@ -189,7 +190,8 @@ class CredentialManager:
     async def revoke(self, should_revoke: Callable[[Credential], bool]) -> list[Credential]:
         """Removes the credentials that `should_revoke` selects, and returns all that it has removed.
 
-        It also removes the join tokens with which those nodes joined, because a stolen disk may hold both.
+        With a node's credential it also removes the join token that the node used, because a stolen disk may
+        hold both.
         """
         by_id = self._cache.by_id
         revoked = list[Credential]()

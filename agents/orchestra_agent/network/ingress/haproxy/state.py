@@ -5,11 +5,12 @@ configures it. `proxy.py` calls `advance_state` with a plan (the compiled routes
 reload, and `fresh_state` if a reload is needed. This module does no I/O.
 
 A plan's "pools" are its backends. A pool's `rules` are the lines of its section without the servers, and its
-`servers` are None if it answers requests by itself. A backend's "key" is a digest of its definition, by which
-the plan refers to it.
+`servers` are None if it answers requests by itself. The plan refers to a backend by a "backend key": a digest
+of its rules, its Service port and its protocol, but not of its servers.
 
-HAProxy routes by look-ups in the file routes.map, whose entries `hosts.py` explains. An entry leads to a
-backend or to further entries, whose keys begin with "/": a weighted choice, or a chain of conditional rules.
+HAProxy routes by look-ups in the file routes.map, whose entries `hosts.py` explains. An entry's key is the
+text that is looked up. Its value leads to a backend (by backend key in a plan, by section name in a state) or
+to further entries, whose keys begin with "/": a weighted choice, or a chain of conditional rules.
 
 A running HAProxy cannot get new backends, so each configuration has spare ones. Once used, a backend serves
 one Service until the next reload. Its servers are disabled and never deleted, because before HAProxy 3.0 a
@@ -43,7 +44,7 @@ def server_options(name: str) -> str:
 class BackendSlot(NamedTuple):
     """A backend section that exists in HAProxy."""
 
-    # The backend's key, or the name of the spare backend that it has taken.
+    # The section's name: the backend key, or the name of the spare backend that was taken for it.
     name: str
     # The lines of the section, without its servers.
     rules: str

@@ -57,10 +57,10 @@ def _reset_signals() -> None:
 
 
 def _use_own_null(*, as_pipe: bool) -> None:
-    """Replaces the node's /dev/null as stdin, whose mode root could change through /proc/self/fd.
+    """Replaces the node's /dev/null as stdin, because a container's root could chmod it via /proc/self/fd/0.
 
-    Stdin becomes the container's own /dev/null. With `as_pipe`, or if that is unusable, it becomes an empty
-    pipe, as containerd's commands have.
+    Stdin becomes the container's own /dev/null. With `as_pipe`, or if that file is unusable, it becomes an
+    empty pipe, as containerd's commands have.
     """
     try:
         fd = os.open("/dev/null", os.O_PATH | os.O_NOFOLLOW)
@@ -134,7 +134,7 @@ def run(
     # node, pod: their parts of the root file system. Both are None if the node uses no namespaces.
     # mount_namespace: for a command, a descriptor of the running container's mount namespace; otherwise -1.
     # stdio: the descriptors for stdin (-1 for /dev/null), stdout and stderr.
-    # begin: takes the first steps. A preforked process, which has taken them already, passes its own.
+    # begin: takes the first steps. A preforked process has taken them already, and passes a replacement.
     # users: the pod's user namespace, if it has one and this process is not in it yet.
     # The current step, which a failure's report names.
     step = "prepare"
@@ -157,7 +157,8 @@ def run(
                 volumes = rootfs.build(new_root_base, pod, config)
             else:
                 volumes = idmapped_rootfs.build(users, new_root_base, pod, config)
-        # This must precede the change of root, because the container sees /sys/fs/cgroup read-only.
+        # The process joins its cgroups by writing to `cgroup_files`. This must precede the change of root,
+        # because the container sees /sys/fs/cgroup read-only.
         cgroups.join(config["cgroup_files"], config["oom_score"])
         if new_root_base is not None:
             rootfs.mount_cgroups(new_root_base, config)

@@ -11,13 +11,15 @@ tmpfs at `pod.path`, and `config` describes the container.
 """
 
 # The key `base` of the configuration is "image", "node" (the node's files below a writable layer), "live"
-# (the node's files without an overlay) or "programs" (an empty root with only the node's paths in `shown`). A
-# container is `confined` if Pod Security applies to it. `layers` has the directories of its image's layers,
-# and `image_volumes` the paths of the image's VOLUME instructions. `no_devices_in_volumes` asks for nodev
-# mounts, because no cgroup restricts its devices. `cgroup_view` says what to mount at /sys/fs/cgroup.
+# (the node's files without an overlay) or "programs" (an empty root with only the node's paths in `shown`).
+# `layers` has the directories of the image's layers, and `image_volumes` the paths of its VOLUME
+# instructions. `no_devices_in_volumes` asks for nodev mounts, because no cgroup restricts the container's
+# devices. `cgroup_view` says what to mount at /sys/fs/cgroup. `security_of` returns the security settings.
+# There, `confined` means that the pod's Kubernetes namespace enforces a level of Pod Security.
 #
 # Two read-only layers lie over the node's files. The "node's layer" hides /tmp, /run and `node.hidden`, the
-# data directories of Orchestra. The pod's layer, its folder `names`, has `pod.files`, such as /etc/hosts.
+# data directories of Orchestra. `node.has_node_layer` is false if that layer could not be created. The pod's
+# layer, its folder `names`, has `pod.files`, such as /etc/hosts.
 #
 # `node.overlay_options` and `node.image_options` are the mount options for an overlay of the node's files and
 # of an image. Each is "" if such an overlay does not work here. `node.upper_in_memory` and
@@ -68,7 +70,8 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.config import ProcessConfig
 
-# Below NodeRootfs.directory: mounts that `stage` makes and `build` moves into the root.
+# In `node.directory`, the spawner's tmpfs: the folder of the mounts that `stage` makes and `build` moves into
+# the root.
 _STAGE = "stage"
 _STAGED = ("/proc", "/sys", "/dev/pts")
 
@@ -76,7 +79,7 @@ _STAGED = ("/proc", "/sys", "/dev/pts")
 def stage(node: NodeRootfs, config: ProcessConfig) -> None:
     """Enters a new mount namespace, and stages the mounts that do not depend on the pod. Raises: OSError."""
     syscalls.unshare(syscalls.CLONE_NEWNS)
-    # The parent's mounts for pods still propagate to this namespace, and mounts made here stay here.
+    # The spawner's mounts for pods still propagate to this namespace, and mounts made here stay here.
     mount("", "/", "", MS_SLAVE | MS_REC)
     staging = f"{node.directory}/{_STAGE}"
     security = security_of(config)
@@ -295,7 +298,11 @@ def _stage_host_mounts(node: NodeRootfs) -> None:
 
 
 def _host_mounts(node: NodeRootfs) -> list[tuple[str, str]]:
-    """Returns (path, staging path) of the host's mounts. Without overlayfs, the root has most already."""
+    """Returns (path, staging path) of the host's mounts that have to be added to the root.
+
+    Without overlayfs, the root consists of recursive bind mounts of the entries of `/`. It then lacks only
+    the directories of Orchestra's programs below /tmp or /run, which `_cover_private` has covered.
+    """
     paths = node.host_mounts if node.overlay_options else node.program_directories
     return [(path, f"{node.directory}/{_STAGE}/{_staging_name(path)}") for path in paths]
 

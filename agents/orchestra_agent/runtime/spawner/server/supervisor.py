@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
     from orchestra_agent.runtime.spawner import protocol
 
-# How often to check whether a killed container's processes are gone. The pause doubles up to the maximum.
+# How often to check whether a killed container's processes are gone. The interval doubles up to the maximum.
 RECHECK_S = 0.005
 _RECHECK_MAX_S = 0.5
 # How long a command may take to end after its client has disconnected.
@@ -86,7 +86,7 @@ class ProcessSupervisor(StatePart):
         self._by_pid: dict[int, SpawnedProcess] = {}
         # The ids of the processes that are reaped but have not ended.
         self._ending: set[str] = set()
-        # When `check_ending` next does its work, by the monotonic clock, and the pause after that.
+        # When `check_ending` next does its work, by the monotonic clock, and the interval after that.
         self._check_at = 0.0
         self._recheck_s = RECHECK_S
         # Containers whose PID 1 still runs only because the kernel has dropped its stop signal. The key is
@@ -94,9 +94,9 @@ class ProcessSupervisor(StatePart):
         self._dropped_stop_signals: dict[str, float] = {}
         # Whether everything is being killed, so that the spawner can exit.
         self.is_stopping = False
-        # Memory limits that no cgroup enforces, in bytes by the cgroup name of a pod or a container.
+        # Memory limits that no cgroup enforces, in bytes by the cgroup name of a pod (its uid) or container.
         self._memory_limits: dict[str, int] = {}
-        # By pod, the mount points of its file systems in memory, which count towards its limit.
+        # By pod uid, the mount points of the pod's file systems in memory, which count towards its limit.
         self.memory_volumes: dict[str, list[str]] = {}
         self._memory = memory_limits.MemoryWatch()
 
@@ -293,7 +293,8 @@ class ProcessSupervisor(StatePart):
             if process.status_fd >= 0:
                 self._read_status(process)
             if process.parent_container:
-                # A command that has timed out or lost its client ends only when its whole session is gone.
+                # A command that has timed out or lost its client ends only when its whole Unix session is
+                # gone.
                 if not process.has_children_to_end():
                     self._finish_command(process)
                 continue
@@ -318,8 +319,8 @@ class ProcessSupervisor(StatePart):
 
         A container ends with its main process, unless the stop signal has killed that: then the others get
         the rest of the grace period. Under containerd, a shell script is PID 1 and survives SIGTERM, so the
-        server that it has started gets that time. Below a pause process the shell dies, and its server must
-        get it too.
+        server that it has started gets that time. Where a pause process is PID 1, the shell dies of SIGTERM,
+        and its server must get that time too.
         """
         status = process.wait_status
         if process.killed or process.stop_signal in (0, signal.SIGKILL) or status is None:
@@ -406,7 +407,7 @@ class ProcessSupervisor(StatePart):
                 raise OSError(errno.EBUSY, "more memory is in use")
 
     def _limited_containers(self, *more_groups: str) -> dict[SpawnedProcess, list[int]]:
-        """Returns the pids of each running container under such a limit, or in one of these cgroups."""
+        """Returns the pids of each running container in a cgroup of `_memory_limits` or `more_groups`."""
         groups = {*self._memory_limits, *more_groups}
         cgroups = self._forker.cgroups
         running = (

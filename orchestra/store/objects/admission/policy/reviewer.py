@@ -42,6 +42,8 @@ class PolicyReviewer(Reviewer):
         evaluation = await import_in_thread("orchestra.store.objects.admission.policy.evaluation")
         review = evaluation.PolicyReview(attributes, self._objects)
         for policy in attributes.snapshot.memoized(bound_policies):
+            # This is the form in which the policy's resource rules match the request, or None. `selectors`
+            # has its namespaceSelector and objectSelector.
             form = policy.match.matching_form(attributes)
             if form and await policy.match.selectors.matches(attributes):
                 await review.apply(policy, form)
@@ -65,4 +67,5 @@ class CompiledExpressions(Plugin[Any]):
             compiling = await import_in_thread("orchestra.objects.expressions.compiling")
             # If the expressions exceed the compiler's limits, the validation reports that to the user.
             with suppress(compiling.ExpressionsTooLarge):
+                # "compiling" names a queue, whose jobs run one at a time.
                 await compute_in_thread(partial(compiling.compile_all, obj), "compiling")
