@@ -32,7 +32,7 @@ async def run_agent(
     Raises: RuntimeFailure when this machine cannot run containers as the settings ask, OrchestraError when
     another agent uses the data directory.
     """
-    # The umask 022 lets containers of any user read their files, whatever umask the agent was started with.
+    # With the umask 022, a container that runs as any user can read the files that the agent writes for it.
     os.umask(FILES_UMASK)
     # The agent can proxy node ports itself, and each such connection needs two file descriptors.
     raise_open_files_limit()

@@ -146,5 +146,5 @@ def micro_time_from_ns(ns: int) -> meta.MicroTime:
 
 
 def ns_of(time: meta.Time | meta.MicroTime) -> int:
-    """Converts a time to nanoseconds since the epoch. An unset time gives 0."""
+    """Converts a time to nanoseconds since the epoch. An empty message gives 0."""
     return time.seconds * NS_PER_SECOND + time.nanos

@@ -4,8 +4,8 @@ The spawner is a separate process that is the parent of every container, and out
 another version upgrades it in place when it connects. If that fails, the agent works with the older spawner,
 so this module supplies defaults for the keys that older replies lack. `spawner.protocol` documents each key,
 and `contract.Runtime` each method. Requests and keys keep the names that released spawners know. Among them,
-"given" is the list of file descriptors that came with a reply, "groups" are cgroups in the reply to "list",
-and "renew" is the upgrade. `SpawnerClient.call` awaits a request's reply, and `post` expects none.
+"given" is the list of file descriptors that came with a reply, and "renew" is the upgrade.
+`SpawnerClient.call` awaits a request's reply, and `post` expects none.
 
 The node's "lease" is the time until which the control plane promises not to start the node's pods elsewhere.
 Pods that must never run twice are "leased": the spawner kills them when the lease expires. That time
@@ -66,6 +66,9 @@ log = get_logger("agent.runtime")
 
 _START_TIMEOUT_S = REQUEST_TIMEOUT_S
 _OLD_SPAWNER = "this node's spawner could not be upgraded: restart the machine"
+# "why_no_users" and "read_only" are why the node has no user namespaces and no overlayfs, or "" if it has.
+# "groups" is the version of cgroups, or 0 without them. "groups_lacking" names the missing cgroup
+# controllers, and "groups_missing" is why they or the cgroups are missing.
 _LIST_DEFAULTS: protocol.ListReplyOptions = {
     "confines": False, "apparmor": False, "propagates": False, "why_no_users": _OLD_SPAWNER, "read_only": "",
     "stacks_layers": False, "groups": 0, "groups_missing": "not asked for", "groups_lacking": None,
@@ -87,7 +90,8 @@ class LocalRuntime:
         self.stacks_layers = False
         self.unsupported = UnsupportedFeatures()
         self._cgroups = ControlGroups()
-        # Whether the spawner can hide the node's files from a pod under Pod Security.
+        # Whether the spawner can hide the node's files from a "confined" pod, which is one whose Kubernetes
+        # namespace enforces the Pod Security level baseline or restricted.
         self._can_confine = False
         # Whether the spawner understands mount propagation and mount options.
         self._can_propagate_mounts = False
@@ -258,7 +262,7 @@ class LocalRuntime:
                 agent=self._agent_proc,
                 # A running container whose PID namespace this one joins, or "".
                 beside=spec.target,
-                # Whether the root file system is made of an image or of the node's files.
+                # What the root file system is made of: an image, or the node's files (see `contract.Root`).
                 base=spec.root.base,
                 layers=spec.root.layers,
                 # If only some of the node's paths are visible, these are the paths.
@@ -387,7 +391,7 @@ class LocalRuntime:
             )
         missing_controllers = reply["groups_lacking"]
         if missing_controllers is None:
-            # An older spawner does not report them.
+            # An older spawner does not report which controllers are missing.
             missing_controllers = () if reply["groups"] else ("memory", "cpu", "pids")
         self._cgroups = ControlGroups(reply["groups"], reply["groups_missing"], tuple(missing_controllers))
         close_all(self._root_fds)
@@ -404,6 +408,7 @@ class LocalRuntime:
                     state["pid"], state["started_ns"], state["signalled"], tuple(state["user"])
                 )
         pods = frozenset(reply["pods"])
+        # "records" has the checkpoints from `save_checkpoint`, by pod.
         return RecoveredState(reply["records"], pods, running, tuple(exits), reply["lease_ns"])
 
     async def pids(self, pods: set[str]) -> list[int]:
@@ -423,7 +428,8 @@ class LocalRuntime:
 
         The master then waits for a new agent instead of replacing the pods. The spawner holds the call open
         for `hold_s`, so that the master notices if the whole machine dies. Returns False if the spawner is
-        too old for that.
+        too old for that. `tls` has the server's name and the paths of the CA bundle, the certificate and the
+        key, or is empty for plain text.
         """
         reply = await self._client.call(
             "bequeath", host=host, port=port, words=call.decode("latin-1"), stays_s=hold_s, tls=list(tls)
@@ -484,7 +490,7 @@ def _security_settings(security: Security) -> protocol.SecuritySettings:
         "devices": security.devices,
         # The image's USER[:GROUP], which applies where `user` or `group` is None.
         "image_user": security.image_user,
-        # Whether the node's files are hidden from the container, because Pod Security is enforced.
+        # Whether the node's files are hidden, because the pod's namespace enforces baseline or restricted.
         "confined": security.confined,
         # Whether the process inherits the agent's supplementary groups.
         "keeps_groups": security.keeps_groups,

@@ -37,7 +37,8 @@ def rest_api(
 
     async def metrics() -> Metrics:
         collected = await server.metrics()
-        # If the master runs as several processes, `all_metrics` already includes their REST metrics.
+        # `all_metrics` is set if the master runs as several processes. `collected` then already includes the
+        # REST metrics of all of them.
         if server.all_metrics is None:
             api.add_metrics(collected)
         return collected

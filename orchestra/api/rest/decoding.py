@@ -60,7 +60,7 @@ def parse_apply_body(media_type: str, body: bytes, values_max: int) -> tuple[Any
 
 def check_patch_json(media_type: str, body: bytes, values_max: int) -> None:
     """Raises BadRequest for a patch that is not valid JSON, or exceeds the limits."""
-    # A JSON patch may have 10,000 operations, and each is four values.
+    # A JSON patch may have 10,000 operations. Each is four values: the object, and its op, path and value.
     load_json(body, "the patch", max(values_max, 50_000) if "json-patch" in media_type else values_max)
 
 
@@ -159,8 +159,8 @@ def _check_custom_schema(
     # `adopt` sets the object's kind and version. `normalize` prunes and defaults it in place.
     problems = version.normalize(version.adopt(obj))
     if problems:
-        # Undo the pruning. The store prunes the object when it is written, by a newer schema if this master's
-        # was outdated. A `schemaHash` of 0 marks the content as not pruned by any schema.
+        # Undo the pruning, because this server's cached schema may be outdated. The store prunes the object
+        # when it is written. A `schemaHash` of 0 marks the content as not pruned by any schema.
         obj.content = original_content
         obj.schemaHash = 0
     # UNKNOWN is the reason for an unknown field. `violation()` gives a problem's field path and message.
@@ -251,7 +251,7 @@ def _check_type(api_version: object, kind: object, type_: BodyType) -> None:
         raise BadRequest(
             f"the kind in the data ({kind!s:.100}) does not match the expected kind ({type_.kind})"
         )
-    # Clients send DeleteOptions with the apiVersion of the deleted object, and an Eviction with an older one.
+    # Clients send DeleteOptions with the apiVersion of the deleted object, and an Eviction as policy/v1beta1.
     if api_version and api_version != type_.api_version and type_.kind not in ("DeleteOptions", "Eviction"):
         raise BadRequest(
             f"the API version in the data ({api_version!s:.100}) does not match the expected API version "

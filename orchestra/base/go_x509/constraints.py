@@ -15,7 +15,7 @@ from orchestra.base.go_x509.names import IpAddress
 
 _NOT_AUTHORIZED: Final = "x509: a root or intermediate certificate is not authorized to sign for this name"
 _NAME_TYPES: Final = {EMAIL: "email address", DNS: "DNS name", URI: "URI"}
-# The contents of the OID 2.5.29.32.0.
+# The OID of anyPolicy, 2.5.29.32.0, in DER without the tag and the length.
 _ANY_POLICY: Final = b"\x55\x1d\x20\x00"
 
 
@@ -64,7 +64,7 @@ def _matches(tag: int, name: str, constraint: str, *, is_excluded: bool) -> bool
     if len(labels) < labels_min:
         return False
     if is_excluded and name.startswith("*") and len(labels) > 1:
-        # The wildcard could stand for the constraint's first label.
+        # The wildcard could stand for the constraint's leftmost label, which is the last in `required`.
         required.pop()
     return labels[: len(required)] == required
 

@@ -11,8 +11,9 @@ rule's `from` or `to`. A RuleMatch has the rule's closest `peer`, how well that 
 the rule allows the port (`has_port`).
 
 Nodes translate addresses, so a path has its connection twice: `leaving` as the egress policies see it, and
-`arriving` as the ingress policies see it. The `end` of a path's target is its TrafficEndpoint, and the
-`entry` is the node and port that the client dials, for a node port or a hostPort.
+`arriving` as the ingress policies see it. A connection's `version` is its IP version. The `end` of a path's
+target is its TrafficEndpoint, and the `entry` is the node and port that the client dials, for a node port or
+a hostPort.
 
 `cluster` holds the objects that the command has read, and its `note` adds a sentence to the report.
 """
@@ -90,8 +91,8 @@ class ConnectionGroup:
 
 def evaluate_paths(cluster: ReachabilityReader, paths: Iterable[Path]) -> list[ConnectionGroup]:
     """Evaluates the paths and groups them by their verdicts. Dropped connections come first."""
-    # `api_servers` has the masters' addresses and ports. An egress rule that allows port 443 or 6443 at such
-    # an address also allows that master's real port.
+    # `api_servers` has the address and port of each master's API. An egress rule that allows port 443 or 6443
+    # at such an address also allows the API's port, whatever its number.
     evaluator = PolicyEvaluator(
         cluster.policies, pods=(), namespaces=cluster.namespaces, api_servers=cluster.api_servers
     )
@@ -330,6 +331,7 @@ def _peer_text(peer: networking.NetworkPolicyPeer, policy_namespace: str) -> str
     namespaces = selector_from(peer.namespaceSelector)
     if not peer.HasField("namespaceSelector"):
         return f"{pods} in {policy_namespace}"
+    # `exact` returns the labels for which the selector requires one exact value.
     if len(namespaces.requirements) == 1 and NAME_LABEL in namespaces.exact():
         return f"{pods} in {namespaces.exact()[NAME_LABEL]}"
     return f"{pods} in all namespaces" if namespaces.everything else f"{pods} in namespaces with {namespaces}"
@@ -385,6 +387,7 @@ def _named_port_hint(rule_match: RuleMatch, connection: PolicyConnection) -> str
     for port in rule_match.rule.ports:
         name = intstr.value_of(port.port)
         if isinstance(name, str):
+            # `ports` maps the protocol and name of each named container port to its number.
             number = connection.destination.ports.get((port.protocol, name))
             return f', and "{name}" is {number} there' if number else f', and no port there is named "{name}"'
     return ""

@@ -21,8 +21,8 @@ _DOCKER_KEY = ".dockerconfigjson"
 async def _create_object(session: Session, obj: core.ConfigMap | core.Secret) -> int:
     if session.options.append_hash:
         obj.metadata.name += f"-{sources.content_hash(obj)}"
-    # This sends the write and prints its result. It honors --dry-run, and `finish` prints the object if
-    # --output asks for it.
+    # A ChangePrinter sends the write and prints its result. It honors --dry-run, and `finish` prints the
+    # object if --output asks for it.
     changes = ChangePrinter(session)
     await changes.create(obj)
     changes.finish()

@@ -1,10 +1,10 @@
 """Maintains the state that all streams of the dashboard's overview share, and wakes them after each change.
 
 The publisher runs on the leading master, and does work only while the overview has viewers. It owns the
-ClusterIndex (the health of pods, workloads, nodes and claims), and adds the masters, the nodes' resource
-usage, the "findings" (problems that `orchestra doctor` reports), and the problems of "sites" (Ingresses,
-Gateways, routes and Services). Each viewer has a streaming call, which `overview.py` serves: it iterates over
-`states`, and reads the publisher's attributes.
+ClusterIndex (the health of pods, workloads, nodes and PersistentVolumeClaims), and adds the masters, the
+nodes' resource usage, the "findings" (problems that `orchestra doctor` reports), and the problems of "sites"
+(Ingresses, Gateways, Gateway API routes and Services). Each viewer has a streaming call, which `overview.py`
+serves: it iterates over `states`, and reads the publisher's attributes.
 
 "Machines" here means Nodes and PersistentVolumes. The "hub" holds the connections of the nodes' agents, and
 this master's informers. `InsightSources` has the parts of the control plane that the dashboard reads, and
@@ -93,7 +93,7 @@ class OverviewPublisher:
         self.machines = MachineFindings()
         self.masters: Sequence[pb.Master] = ()
         self.master_findings: Sequence[Finding] = ()
-        # When the last scheduled backup was taken: 0 before the first, and None if none are scheduled.
+        # The Unix time of the last scheduled backup: 0 before the first, and None if none are scheduled.
         self.backup_time: int | None = None
         # The wall time of the last publication, in seconds.
         self.now = 0.0
@@ -113,7 +113,8 @@ class OverviewPublisher:
         # Whether the current index has been filled and published at least once.
         self._is_current = False
         self._has_ended = False
-        # The index's `machines_version` from which `machines` was computed.
+        # The index's `machines_version` from which `machines` was computed. That number increases with each
+        # change of a Node or a PersistentVolume.
         self._findings_version = -1
 
     async def states(self) -> AsyncGenerator[None, None]:
@@ -123,6 +124,7 @@ class OverviewPublisher:
         try:
             # The first state is computed after the call has begun, so that a caller sees its own writes.
             await (await self._site_monitor()).catch_up()
+            # The index sets this event at each change. Setting it here forces a publication.
             self.index.changed.set()
             awaited = self._next
             while not self._has_ended and await asyncio.shield(awaited):
@@ -292,7 +294,7 @@ class OverviewPublisher:
 
 def _member_state(member: api.ClusterMember) -> pb.State.ValueType:
     """Returns BAD for a master with a problem, BUSY for one that does not vote yet, and otherwise WELL."""
-    # `active` is whether the leading master has heard from the member lately.
+    # `started` is whether the member has ever run, and `active` whether the leader has heard from it lately.
     if member.problem or not member.started or (member.HasField("active") and not member.active):
         return pb.BAD
     return pb.BUSY if member.learner else pb.WELL

@@ -38,5 +38,6 @@ class InsightSources:
     hub: AgentHub
     # An index of the pods that each label selector matches.
     selections: PodSelectorIndex
-    # Returns the state of the Ingress and Gateway controllers, or None if they have not been needed yet.
+    # Returns the route table that the Ingress and Gateway controllers share. It returns None until they have
+    # started, which they do when the cluster first has an Ingress or the Gateway API's CRDs.
     edge: "Callable[[], Edge | None]"

@@ -112,7 +112,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
         )
 
         spec = obj.spec
-        # `detail` would be the explanation in the error for an empty list.
+        # The error for an empty list of modes has no explanation (`detail`).
         validate_access_modes(errors, spec.accessModes, "spec.accessModes", detail="")
         if not spec.capacity:
             errors.required("spec.capacity")
@@ -245,8 +245,9 @@ def _validate_source(errors: FieldErrors, spec: storage.PersistentVolumeSpec) ->
     from orchestra.objects.validation.volume_sources import validate_source
 
     source = spec.persistentVolumeSource
-    # Orchestra 0.4.0 could mount such volumes, so the checks that were added since then are lenient.
-    # `validate_source` returns the name of the source's field that is set.
+    # Orchestra 0.4.0 could use a PersistentVolume even with an invalid source, so the checks of the
+    # source that were added since then are lenient. `validate_source` returns the name of the source's
+    # field that is set.
     if validate_source(errors, source, "spec", ran_in_0_4=True) == "csi":
         errors.require_fields("spec.csi", source.csi, "volumeHandle")
     if source.HasField("local") and not spec.nodeAffinity.required.nodeSelectorTerms:

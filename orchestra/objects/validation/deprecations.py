@@ -68,7 +68,7 @@ def unavailable_volume_warning(path: str, field: str) -> Violation:
 def deprecated_annotation_warnings(
     template: core.Pod | core.PodTemplateSpec, path: str
 ) -> Iterator[Violation]:
-    """Warns of each deprecated annotation, unless the pod also has the field that replaces it."""
+    """Warns of each deprecated annotation, except a seccomp or AppArmor one whose replacement is set too."""
     spec = template.spec
     contexts = {each.name: each.securityContext for each in (*spec.initContainers, *spec.containers)}
     for key in sorted(template.metadata.annotations):
@@ -78,7 +78,7 @@ def deprecated_annotation_warnings(
             continue
         status, field = deprecation
         context = spec.securityContext if key == POD_SECCOMP else contexts.get(container)
-        # Only the seccomp and AppArmor annotations have such a profile as their replacement.
+        # `profile` is the seccompProfile or appArmorProfile. For the other annotations, it has no `type`.
         profile = getattr(context, field, None)
         if not getattr(profile, "type", ""):
             yield Violation(f"{path}[{key}]", f'{status}; use the "{field}" field instead')

@@ -130,6 +130,7 @@ class TarReader:
 
     def _read_extension(self, size: int) -> bytes:
         """Reads `size` bytes of the current entry's extended headers, and skips the padding after them."""
+        # An entry's first extended header is included in the `_count_work` call for the entry itself.
         if self._header_bytes:
             self._count_work()
         self._header_bytes += _BLOCK_BYTES + size

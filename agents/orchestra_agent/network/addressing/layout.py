@@ -117,8 +117,8 @@ class FamilyRanges:
     def firewall_test_address(self) -> Ip:
         """The address to which `routing/firewall.py` sends a test packet from a pod to the node.
 
-        The node's nftables rules translate it to the gateway with DNAT, so a firewall treats the packet like
-        a DNS query.
+        The node's nftables rules translate it to the gateway with DNAT, as they do for a pod's DNS queries.
+        So a firewall treats the packet like a DNS query.
         """
         return self.node_cidr[0]
 

@@ -7,7 +7,7 @@ Source: the OCI runtime specification, "Seccomp"; seccomp_rule_add(3).
 """
 
 # A running spawner of an older version imports `compiled` from this path at its first use, so neither may be
-# moved or renamed. That spawner has its own versions of the other modules loaded already.
+# moved or renamed. In that spawner, the import of `syscalls` below yields its older, already loaded module.
 
 from __future__ import annotations
 

@@ -115,15 +115,16 @@ def simulate(
 
     With `until`, it stops just before it would schedule that pod.
     """
+    # `subject.placed` has the pods that match the subject's current template and already have a node.
     outcome = SimulationResult(len(subject.placed))
     for step in subject.steps():
         uid = step.pod.metadata.uid
         # `step.before` and `step.after` are the uids of the pods that leave before and after this one is
-        # placed, as in a rollout. Setting a pod to None removes it.
+        # placed, as in a rollout. `set_pod` with None removes a pod from the model.
         for leaving in step.before:
             model.set_pod(leaving, None)
         if model.view.node_of(uid):
-            # The pod is reserved on its nominated node. This takes it off again.
+            # The pod is reserved on its nominated node. `set_pod` without a node takes it off again.
             model.set_pod(uid, model.pods[uid])
         if step.pod is until:
             break

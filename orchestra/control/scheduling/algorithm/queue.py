@@ -61,7 +61,9 @@ class SchedulingQueue:
         self._retry_limiter = TokenBucketLimiter(RETRIES_PER_SECOND, _BURST_SECONDS)
         # When the rate limit admits the next retry.
         self._next_retry_ns = 0
+        # Counts the added pods, to give each its `arrival`.
         self._arrivals = 0
+        # The counter that supplies both the stamps and the sequence numbers in `_retry_requests`.
         self._stamps = 0
 
     def __len__(self) -> int:

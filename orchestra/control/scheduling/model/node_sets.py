@@ -1,8 +1,8 @@
 """Sets of nodes as bitmasks, which the scheduler's filters and scores work with.
 
-Each node has a small number (see `NumberedNodes`), and a NodeSet is an integer in which the bits with the
-numbers of its nodes are set. Python intersects two sets of 5,000 nodes in a tenth of a microsecond, so a
-scheduling decision can consider all nodes without iterating over them.
+Each node has a small number, which `NumberedNodes` in `nodes.py` assigns. A NodeSet is an integer in which
+the bits with the numbers of its nodes are set. Python intersects two sets of 5,000 nodes in a tenth of a
+microsecond, so a scheduling decision can consider all nodes without iterating over them.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Iterator
@@ -14,7 +14,7 @@ NodesByValue: TypeAlias = dict[int, NodeSet]
 
 K = TypeVar("K", bound=Hashable)
 
-# A ChangeLog keeps at least this many changes. A cache that is further behind must be rebuilt.
+# A ChangeLog keeps at least this many changes. A cache that is further behind may have to be rebuilt.
 CHANGES_KEPT: Final = 20_000
 
 

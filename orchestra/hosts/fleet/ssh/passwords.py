@@ -31,7 +31,7 @@ class SudoPasswords:
     async def next_for(self, host: str, refused: list[str]) -> str:
         """Returns the next password to try on a host that has refused the ones in `refused`.
 
-        It asks the user only if the host has refused the shared ones.
+        It asks the user only if neither `_common` nor `_first` is a password that the host has yet to try.
         """
         async with self._lock:
             # The first answer may be right for all hosts but the one that happened to try it first.

@@ -51,8 +51,8 @@ _ALONE_FRACTION: Final = 0.85
 _ALONE_SECONDS: Final = 0.5
 # An unused lane accumulates up to this much credit, so that a burst of short steps does not wait.
 _BURST_SECONDS: Final = 0.04
-# The most that one step is charged to its lane. Longer work has run in a thread and has not blocked the loop,
-# so only its flow and its level are charged in full.
+# The most that one step is charged to its lane. Work that a request runs in a thread is charged like a step,
+# and can take much longer without blocking the loop. Only its flow and its level are charged in full.
 _STEP_SECONDS_MAX: Final = 0.1
 
 

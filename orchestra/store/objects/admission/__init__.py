@@ -47,7 +47,7 @@ def built_in_plugins(
     rights. They run after these, and ResourceQuotas are checked last.
 
     lookups: the cache from which plugins read other objects.
-    suffix: returns the random suffix of a generated name.
+    suffix: returns the random suffix for the name of a pod's service account token volume.
     """
     return (
         NamespaceLifecycle(lookups),

@@ -18,8 +18,8 @@ if TYPE_CHECKING:
 class Sandbox(Serializable):
     """One pod's sandbox. Open file descriptors keep its namespaces alive without a process."""
 
-    # At an upgrade, the spawner hands its state over to its new version (see `state`). This maps attributes
-    # to their names in that state, where an earlier release has named them differently.
+    # At an upgrade, the spawner hands its state over to its new version (see `spawner/state.py`). This maps
+    # attributes to their names in that state, where an earlier release has named them differently.
     STATE_FIELDS: ClassVar = {"rootfs": "shared", "pause_pidfd": "pause", "lease_over": "over"}
 
     def __init__(self, pod: str) -> None:
@@ -44,7 +44,7 @@ class Sandbox(Serializable):
         # Whether the pod must never run at the same time as its replacement. It is then killed when the
         # node's lease, a time-limited permission from the control plane, expires (see `lease.py`).
         self.leased = False
-        # Whether that has happened. No container may then start in this sandbox.
+        # Whether the lease has expired for this pod. No container may then start in this sandbox.
         self.lease_over = False
 
     @classmethod

@@ -32,7 +32,7 @@ def reserve(pod: str, record: str) -> tuple[int, int]:
     """
     recorded = _read(record).strip()
     # After such a restart, a recorded range is unlocked until its pod reserves it again. Each new pod starts
-    # its search at a different index, so that it seldom takes one of those ranges.
+    # its search at an index that is computed from its uid, so that it seldom takes one of those ranges.
     start = (int(recorded) - FIRST) // SIZE if recorded.isdigit() else int.from_bytes(pod.encode(), "big")
     taken = taken_ranges(
         b"\n".join(map(_read, _ACCOUNT_FILES)), b"\n".join(map(_read, _SUBORDINATE_ID_FILES))
@@ -56,8 +56,8 @@ def taken_ranges(accounts: bytes, delegated: bytes) -> set[int]:
 
     `accounts` has the lines of passwd(5) and group(5), and `delegated` those of subuid(5) and subgid(5).
     """
-    # Each span is (first id, number of ids). Fields 2 and 3 of an account are its uid and gid; a group has
-    # only its gid there. Fields 1 and 2 of a delegation are the first id and the count.
+    # Each span is (first id, number of ids). The lines are NAME:PASSWORD:UID:GID:... in passwd,
+    # NAME:PASSWORD:GID:MEMBERS in group, and NAME:FIRST:COUNT in subuid and subgid.
     spans = [(each, 1) for line in accounts.splitlines() for each in _numbers(line.split(b":")[2:4])]
     for line in delegated.splitlines():
         numbers = list(_numbers(line.split(b":")[1:3]))

@@ -2,9 +2,9 @@
 
 `deployments.py`, which decides what the Deployment controller writes, calls these pure functions. A *draft*
 is a working copy of one of the Deployment's ReplicaSets: `original` is the ReplicaSet as it was observed, and
-`size` is its planned number of replicas. `new` is the draft with the Deployment's current template, or None
-if there is none yet. `now_ns` is wall time, in nanoseconds since the Unix epoch. `time_from_ns` and `ns_of`
-convert such a time to and from a timestamp of the API.
+`size` is its planned number of replicas. A draft named `new` is the one with the Deployment's current
+template, or None if there is none yet. `now_ns` is wall time, in nanoseconds since the Unix epoch.
+`time_from_ns` and `ns_of` convert such a time to and from a timestamp of the API.
 
 Source: Kubernetes' pkg/controller/deployment/progress.go and util/deployment_util.go.
 """
@@ -139,7 +139,7 @@ def is_complete(deployment: apps.Deployment, status: apps.DeploymentStatus) -> b
 
 
 def has_progressed(old: apps.DeploymentStatus, new: apps.DeploymentStatus) -> bool:
-    """Whether more pods are updated, ready or available than before, or fewer are old."""
+    """Whether more pods are updated, ready or available than before, or fewer have an earlier template."""
     return (
         new.updatedReplicas > old.updatedReplicas
         or new.replicas - new.updatedReplicas < old.replicas - old.updatedReplicas
