@@ -55,8 +55,8 @@ def from_envelope(
 ) -> ObjectOrAnyT:
     """Returns the object in a response's envelope.
 
-    like: the kind or the object that the caller has passed. It decides whether a custom resource becomes a
-    dictionary or a ParsedObject.
+    like: the kind or the object that the caller has passed. A custom resource is returned as a ParsedObject
+    if `like` is a ParsedObject or a CustomKind, and otherwise as a dictionary.
     """
     obj: ObjectOrAnyT
     if envelope.HasField("custom"):

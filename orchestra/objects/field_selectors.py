@@ -324,7 +324,8 @@ def _new_field_reader(steps: tuple[str, ...], field: Field) -> _FieldReader:
         return (str(value),)
 
     if steps == ("metadata", "resourceVersion"):
-        # The resourceVersion is the store's revision of the key. It is not in the stored bytes.
+        # The resourceVersion is the revision at which the store last wrote the object. The store keeps it
+        # outside the object's stored bytes.
         return _FieldReader(read)
     return _FieldReader(read, shape is Shape.STRING, steps)
 

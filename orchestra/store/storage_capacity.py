@@ -1,11 +1,11 @@
 """Tracks the disk space on each node, so that the scheduler places pods where their new volumes fit.
 
 A "claim" is a PersistentVolumeClaim, and the "agent" is a node's kubelet. Orchestra's built-in provisioner
-creates each volume in a "folder" on the pod's node: VOLUMES_FOLDER in the agent's data directory, or a
-directory that the StorageClass names. Each folder is treated as a disk of its own. A class has one of three
-space rules: "measured" (a claim must fit into the free space), "reserved" (the declared sizes of all volumes
-must also fit on the disk), or "unchecked". For CSI drivers, the tracker uses their CSIStorageCapacity objects
-instead.
+creates each volume in a "folder" on the pod's node: VOLUMES_FOLDER, a path relative to the agent's data
+directory, or an absolute path that the StorageClass names. Each folder is treated as a disk of its own. A
+class has one of three space rules: "measured" (a claim must fit into the free space), "reserved" (the
+declared sizes of the volumes, their `spec.capacity`, must also fit on the disk), or "unchecked". For CSI
+drivers, the tracker uses their CSIStorageCapacity objects instead.
 
 The tracker keeps totals for each disk, so that checking a node does not iterate over volumes. The agents
 measure and report the free space. Those measurements stay in memory, because they change all the time.
@@ -20,7 +20,7 @@ from orchestra.objects.kinds import ApiObject, name_of
 from orchestra.objects.selectors import Selector, selector_from
 from orchestra.pb import storage
 
-# The number of bytes that is assumed when a size is neither measured nor declared.
+# The number of bytes that stands in for a size that is neither measured nor declared.
 UNLIMITED: Final = 1 << 80
 
 
@@ -29,8 +29,8 @@ class DiskDemand(NamedTuple):
 
     node: str
     folder: str
-    # Whether one of the claims has the rule "reserved". If so, the declared sizes of the disk's "measured"
-    # volumes count against the disk too, and not only those of its "reserved" volumes.
+    # Whether the class of one of the claims has the rule "reserved". If so, the declared sizes of the volumes
+    # of "measured" classes count against the disk too, and not only those of "reserved" classes.
     reserves: bool
     # The node's allocatable ephemeral-storage in bytes, which is the size of the disk of VOLUMES_FOLDER.
     allocatable: int
@@ -78,8 +78,8 @@ class CapacityTracker:
     def __init__(self, objects: Iterable[ApiObject] = (), on_room: Callable[[], None] = lambda: None) -> None:
         self._on_room = on_room
         self._classes: dict[str, _ClassSettings] = {}
-        # (node, folder) -> class name -> the declared bytes of the volumes there. This includes the copies
-        # that the node keeps of other nodes' volumes, as for a failover.
+        # (node, folder) -> class name -> the declared bytes of the volumes there. A volume also counts on
+        # each other node that keeps a copy of its data, such as a replica for failover.
         self._volume_bytes: dict[tuple[str, str], Counter[str]] = {}
         # A claim's uid -> the number of volumes whose claimRef has that uid.
         self._claims_with_volumes: Counter[str] = Counter()
@@ -99,7 +99,8 @@ class CapacityTracker:
         # The names of the CSIDrivers that have `storageCapacity: true`.
         self._drivers_with_capacity: set[str] = set()
         # Class name -> label key -> label value -> uid -> CSIStorageCapacity. The label is one of the
-        # object's `matchLabels`, so that a lookup skips those of other nodes. Without any, both are "".
+        # object's `nodeTopology.matchLabels`, so that a lookup skips the objects of other nodes. If the
+        # object has no `matchLabels`, the label key and the label value are both "".
         self._csi_capacities: dict[str, dict[str, dict[str, dict[str, _CsiCapacity]]]] = {}
         for obj in objects:
             self.object_changed(None, obj)

@@ -2,8 +2,8 @@
 
 `master_handler.py` calls `UpdateHandler` with each batch. In `agent_v1.proto`, an `Order` is one changed or
 removed object, and `Orders` is a batch of them. Each session (the agent's stream to the master) begins with a
-snapshot of all objects that the node needs, which ends with the batch marked `synced`. A pod is "unlisted" if
-it is on the node, but the master no longer has it.
+snapshot of all objects that the node needs, which ends with the batch marked `synced`. An object is "listed"
+if it is in that snapshot. A pod is "unlisted" if it is on the node, but the master no longer has it.
 
 Each pod on the node has a worker, an actor in the `PodRegistry` that runs the pod's state machine. `tell`
 sends it a message. `worker.state` is that machine's state, whose `plan.grace_ns` is the pod's termination
@@ -12,8 +12,9 @@ grace period. The `WorkerContext` has what all workers share, such as the node's
 address ranges of the cluster and its nodes, `policies` the NetworkPolicies, and `pods.pool` the pod IPs.
 
 After the cluster's store was restored from a backup, the master's objects are out of date. For a grace
-period, `RestoreGracePeriod` then keeps old EndpointSlices and the unlisted pods behind them, and defers the
-start of pods with PersistentVolumeClaims.
+period, `RestoreGracePeriod` then keeps the EndpointSlices that the node had before, and the unlisted pods
+that are their endpoints. It also defers the start of pods with PersistentVolumeClaims, which wait in its
+`deferred`. The method `UpdateHandler.restore` has nothing to do with backups.
 """
 
 import asyncio
@@ -208,11 +209,13 @@ class UpdateHandler:
         initial = self._initial if orders.synced else None
         if initial is not None:
             needs_network_sync = True
-            # A resumed snapshot has only the Services and slices that changed since the last session.
+            # A `resumed` snapshot has only the Services and slices that changed since the last session, so
+            # the node has to keep those that it omits.
             if not orders.resumed:
                 self._network.catalog.keep_only(
                     initial.services, initial.slices | self._restore_grace.kept_slices()
                 )
+        # This applies the changes of CIDRs and of other nodes, and returns whether there were any.
         needs_network_sync |= await self._network.handle(orders)
         await self._network.policies.handle(orders)
         for order in orders.orders:
@@ -282,6 +285,7 @@ class UpdateHandler:
 
     def _update_mirror_pod(self, pod: core.Pod) -> None:
         """Handles a mirror pod, which shows a static pod in the API."""
+        # This returns the static pod's worker, or None if the node has no such static pod.
         worker = self._registry.add_mirror(pod.metadata.uid, mirrored_hash(pod))
         if worker is not None and not pod.metadata.HasField("deletionTimestamp"):
             return
@@ -296,6 +300,7 @@ class UpdateHandler:
         if mirrored_hash(pod):
             self._update_mirror_pod(pod)
             return
+        # This is the static pod's worker if `uid` is that of a mirror pod, otherwise None.
         static = self._registry.remove_mirror(uid) if removed else None
         if static is not None:
             # A mirror pod was removed. Its static pod keeps running, and this report creates a new mirror

@@ -5,8 +5,8 @@
 
 A log shipper mounts only this folder, so the files themselves must be in it. The agent (the node daemon, like
 the kubelet) also keeps a directory for each pod, whose entry `logs` is then a symlink to the pod's log
-folder. That symlink is the parameter `link` below. It also records which folders this agent may remove, since
-other agents or a kubelet on the same machine may use the same log folder.
+folder. That symlink is the parameter `link` below. The agent removes only log folders to which such a symlink
+points, since other agents or a kubelet on the same machine may use the same log folder.
 """
 
 import contextlib

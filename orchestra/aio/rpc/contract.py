@@ -131,7 +131,10 @@ class Context(Protocol):
         ...
 
     async def write(self, message: Any) -> None:
-        """Sends a response message; waits while the caller reads slowly. Raises: CallError after the end."""
+        """Sends a response message, and waits while the caller reads slowly.
+
+        Raises: CallError once the call has ended.
+        """
         ...
 
     async def abort(self, code: Code, details: str = "", trailing_metadata: Metadata = ()) -> NoReturn:
@@ -235,8 +238,9 @@ class Channel(Protocol):
     async def wait_until_unresponsive(self) -> None:
         """Keeps pinging the server, and returns once it has not responded for `Keepalive.probe_timeout_ms`.
 
-        It returns at once if the server is still unresponsive from before. The connection stays open. With
-        the grpcio engine, which cannot ping on demand, it never returns.
+        It returns at once if the ping of an earlier wait has already been unanswered for that long, or if no
+        connection is open. It does not close the connection. With the grpcio engine, which cannot ping on
+        demand, it never returns.
         """
         ...
 
@@ -275,8 +279,9 @@ class Tls:
     requires_client: bool = True
     # Whether the server also accepts connections without TLS, on the same port.
     allows_plain_text: bool = False
-    # The name that the server's certificate must be valid for, or "" for the host that is dialed. Within a
-    # cluster both sides set it, and then use only TLS 1.3, except on a port that also serves HTTP/1.1.
+    # On a client, the name that the server's certificate must be valid for, or "" for the host that is
+    # dialed. Within a cluster, both clients and servers set it. A side that sets it accepts only TLS 1.3,
+    # except on a port that also serves HTTP/1.1.
     server_name: str = ""
     # A client's additional check. It receives the server's certificate and the CA certificate at the end of
     # its chain, both as DER. It returns a reason to reject the server, or "" to accept it.
@@ -321,7 +326,10 @@ class EngineServer(Protocol):
         ...
 
     def renew_tls(self, tls: Tls) -> None:
-        """Changes the TLS settings for new connections. Open connections continue. Raises: UsageError."""
+        """Changes the TLS settings for new connections. Open connections continue.
+
+        Raises: UsageError if a certificate cannot be used, and always with the grpcio engine.
+        """
         ...
 
     async def stop(self, grace_seconds: float) -> None:

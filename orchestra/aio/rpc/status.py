@@ -48,7 +48,8 @@ _NO: Final = "no"
 # A longer message is truncated, and ends with _TRUNCATION_MARK. The details still list the violations.
 _MESSAGE_CHARS_MAX: Final = 2048
 _TRUNCATION_MARK: Final = " …"
-# The most warnings that are sent with an error, whose details may take up half of the trailers' size limit.
+# The most warnings that are sent with an error. They share the trailers with the error's violations, which
+# may take up half of the trailers' size limit.
 _WARNINGS_MAX: Final = 16
 
 CODES: Final[Mapping[type[ApiError], Code]] = {

@@ -33,7 +33,7 @@ async def _apply(session: Session) -> int:
     # This is empty without --prune.
     pruned_kinds = await pruning.kinds_to_prune(session)
     # `loaded` has all objects of the manifests, and in `problems` an error message for each mistake in them.
-    # `objects` has those to apply, in the right order.
+    # `objects` has those that match --selector, in the order to apply them: Namespaces, CRDs, others.
     loaded = applier.loaded
     objects = applier.objects
     if not loaded.objects and not loaded.problems:

@@ -2,9 +2,9 @@
 
 The publisher (`publisher.py`) runs on the leader (the master that runs the controllers), and keeps a
 ClusterIndex current from its informers while the overview has viewers. An "application" is a top-level
-workload, or a pod without one. An "entry" is a node, an application or a claim, with its pods. Its "card" is
-the summary that the dashboard shows. The "addresses" of an application are the Services and URLs that lead to
-it.
+workload, or a pod without one. An "entry" is a node or an application with its pods, or a claim. Its "card"
+is the summary that the dashboard shows. The "addresses" of an application are the Services and URLs that lead
+to it.
 
 A `Health` is a state with a short status text. A "state" is a value of the enum `pb.State`, such as WELL or
 BAD (needs attention). A pod that has completed is IDLE, and one that has failed is FAILED. An `ObjectName` is
@@ -59,7 +59,7 @@ class PodRow(NamedTuple):
 
 
 class IndexEntry:
-    """A node, an application or a claim, with its pods."""
+    """A node or an application with its pods, or a claim, whose `pods` stay empty."""
 
     __slots__ = ("addresses", "card", "counts", "health", "pods")
 
@@ -113,8 +113,8 @@ class EntryList:
         """Evaluates the entries that have changed so far."""
         changed, self.changed = self.changed, set()
         for name in changed:
-            # Lets other tasks run if this work has used up its time in this iteration of the event loop. It
-            # shares that time with the building of long API responses.
+            # Lets other tasks run if this work has used up its time in this iteration of the event loop. With
+            # `for_response`, it shares that time with the building of long API responses.
             await yield_if_due(for_response=True)
             if (entry := self.by_name.get(name)) is None:
                 continue
@@ -157,6 +157,7 @@ class ClusterIndex:
 
     def __init__(self, informers: Informers, clock: Clock) -> None:
         self.informers = informers
+        # `find(kind, namespace, name)` returns an object from the informers' caches, or None.
         self.find = informers.find
         self._clock = clock
         self.nodes = EntryList(self._evaluate_node)

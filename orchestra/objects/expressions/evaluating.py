@@ -1,8 +1,8 @@
 """Evaluates a webhook's match conditions, or a ValidatingAdmissionPolicy, for one admission request.
 
-`orchestra.store.objects.admission.expressions` calls it. It first tries an evaluation on the event loop with
-a small "inline budget" of CEL cost. After InlineBudgetExceeded, it repeats the evaluation in a thread with
-Kubernetes' full budgets. The error messages are Kubernetes'.
+The caller is `orchestra.store.objects.admission.expressions`. That module first tries an evaluation on the
+event loop with a small "inline budget" of CEL cost. After InlineBudgetExceeded, it repeats the evaluation in
+a thread with Kubernetes' full budgets. The error messages are Kubernetes'.
 
 `AdmissionPrograms` has the compiled expressions of the policy or webhook, in the order of its spec. An
 `Expression` has a `program` if it has compiled, and otherwise a `problem`, the compiler's error message.
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 _CONDITIONS_COST_MAX: Final = 2_500_000
 _MESSAGE_BYTES_MAX: Final = 5 << 10
 _ANNOTATION_CHARS_MAX: Final = 10 << 10
-# Each evaluation takes this much of the inline budget in addition to its CEL cost, which may be 0.
+# Each expression takes this much of the inline budget in addition to its CEL cost, which may be 0.
 _EVALUATION_COST: Final = 20
 
 
@@ -81,7 +81,7 @@ class Evaluation:
         if expression.program is None:
             return EvalError(f"compilation error: {expression.problem}")
         if self._inline_budget is not None:
-            # An overdrawn budget stays at -1.
+            # A `cost_left` of -1 marks a budget as exceeded, so this goes no lower.
             self._inline_budget.cost_left = max(self._inline_budget.cost_left - _EVALUATION_COST, -1)
         try:
             return expression.program.evaluate(self._values, self._budget)

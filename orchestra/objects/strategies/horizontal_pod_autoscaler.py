@@ -104,7 +104,7 @@ class AutoscalerStrategy(Strategy[v2.HorizontalPodAutoscaler]):
 
 
 def _set_rule_defaults(rules: v2.HPAScalingRules, **policies: int) -> None:
-    """Defaults the rules of one scaling direction. `policies` has the default value for each type."""
+    """Defaults the rules of one scaling direction. `policies` has the `value` for each policy type."""
     if not rules.HasField("selectPolicy"):
         rules.selectPolicy = "Max"
     if not rules.policies:

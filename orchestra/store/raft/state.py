@@ -57,7 +57,7 @@ class ReadIndexState:
 
     On the leader, a read moves from `waiting` to `confirming`, and then to `answers` or into a response to a
     follower. On a follower, it moves from `to_forward` to `forwarded` to `answers`. A change of leader
-    answers all pending reads without an index.
+    answers all pending reads with the index None, which tells the driver to ask again.
     """
 
     # On the leader: the reads that wait for the next round of heartbeats. Each is a pair of the requesting
@@ -145,7 +145,8 @@ class RaftState:
     # How many more elections will use a short timeout after the connection from the leader broke. It is
     # reset to 0 as soon as there is a leader again.
     fast_elections_left: int = 0
-    # How many short timeouts have been started since then. Their random range grows with this number.
+    # How many short timeouts have been started since that connection broke. Their random range grows with
+    # this number.
     fast_timeouts_started: int = 0
     # With lease reads: this member grants no vote before this tick, because the leader may hold a lease that
     # this member confirmed before it restarted.

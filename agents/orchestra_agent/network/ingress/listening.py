@@ -3,8 +3,9 @@
 A front is one port that Ingresses or a Gateway need (`Front` in `routes_v1.proto`). A front with a
 `target_port` is behind a Gateway's Service; any other is on one of the node's own ports. `ports.py` assigns
 each front its addresses on the node, and moves it to another port if its own is not available. The resulting
-`PortAssignment` has the (host, port) pairs of each front in `listening`, the primary pair first. Its `moved`
-and `unserved` say why a front has another port or none.
+`PortAssignment` has the (host, port) pairs of each front in `listening`. The first pair is the primary one,
+whose port the node reports to the control plane. `moved` and `unserved` say why a front has another port or
+none.
 
 This module decides when to repeat that assignment. It also opens the ports in the firewall and records
 Events. The proxy outlives a restart of the agent (the node's daemon, which runs this code), so the assignment
@@ -61,7 +62,8 @@ class ListeningPorts:
         self._record_event = record_event
         # The assignment that the proxy uses, and the one that is in the state file.
         self.assignment = self._stored = _read_state_file(state_file)
-        # The result of the last assignment, its inputs, and its time by the event loop's clock.
+        # The assignment that `choose` last computed, which may not be confirmed yet, its inputs, and its time
+        # by the event loop's clock.
         self._last_assignment = PortAssignment()
         self._last_inputs: tuple[list[routes.Front], str, dict[int, str]] | None = None
         self._last_chosen_at = 0.0
@@ -74,7 +76,11 @@ class ListeningPorts:
     async def choose(
         self, fronts: Collection[routes.Front], address: str, pods: Iterable[core.Pod], *, is_bound: bool
     ) -> PortAssignment:
-        """Returns where to serve the fronts. `is_bound` means that a proxy listens as last confirmed."""
+        """Returns where to serve the fronts.
+
+        `address` is the node's IP address. `is_bound` means that a proxy is running, and listens as
+        `self.assignment` says.
+        """
         before = self.assignment
         now = asyncio.get_running_loop().time()
         front_list = list(fronts)
@@ -116,7 +122,10 @@ class ListeningPorts:
         self.confirm(PortAssignment())
 
     def close(self) -> None:
-        """Releases this node's locks on localhost ports, so that another node on the machine can use them."""
+        """Releases the locks with which this node reserves its ports on 127.0.0.1 and ::1.
+
+        Another node on the same machine can then listen there.
+        """
         self._ports.close()
 
     def _store(self, assignment: PortAssignment) -> None:
@@ -135,8 +144,8 @@ class ListeningPorts:
 def listeners(fronts: Mapping[str, routes.Front], assignment: PortAssignment) -> dict[str, FrontListener]:
     """Returns the fronts that are served, each with its addresses.
 
-    The fronts on the node's own ports (and not behind a Gateway's Service) also get `moved_ports`, so that
-    redirects can name the port that really listens.
+    The fronts on the node's own ports (and not behind a Gateway's Service) also get `moved_ports`. It maps
+    the port of each moved front to the port on which it really listens, so that redirects can name that one.
     """
     served = {
         name: FrontListener(fronts[name], addresses)

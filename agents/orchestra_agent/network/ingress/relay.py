@@ -5,9 +5,9 @@ ports that it serves. A `DesiredConfig` has everything that it should serve, inc
 addresses to bind) for each front.
 
 If the agent is not root, its pod network is a separate network namespace, and no process of its user can
-create sockets both there and on the machine. So the proxy runs in the pod network, and the relay listens on
-the machine's ports. They are connected by one Unix socket for each front, on which the PROXY protocol carries
-the client's address. `manager.py` runs both.
+create sockets both there and in the machine's own namespace. So the proxy runs in the pod network, and the
+relay listens on the machine's ports. They are connected by one Unix socket for each front, on which the PROXY
+protocol carries the client's address. `manager.py` runs both.
 """
 
 import hashlib
@@ -56,8 +56,8 @@ class RelayController:
         the reason for each rule or certificate that it has left out.
         """
         text = "".join(_configuration(desired))
-        # The stamp identifies the configuration. It is stored in a map, where a running HAProxy can be asked
-        # for it.
+        # The stamp identifies the configuration. It is the only entry of the HAProxy map file routes.map, so
+        # the runtime API can tell which configuration a running HAProxy has loaded.
         stamp = hashlib.sha256(text.encode()).hexdigest()[:16]
         self._current.mkdir(mode=0o750, exist_ok=True)
         for name, content in ((CONFIGURATION, text), ("routes.map", f"{STAMP_KEY} {stamp}\n")):
@@ -92,7 +92,7 @@ def config_behind_relay(desired: DesiredConfig) -> DesiredConfig:
 
 
 def _socket(front: str) -> Address:
-    """Returns the address of a front's Unix socket, which has the port 0."""
+    """Returns the address of a front's Unix socket. The port 0 is a filler: an `Address` needs a port."""
     # `front_id` derives a short identifier from the front's name.
     return f"unix@{RELAY_SOCKETS_PATH}/{front_id(front)}", 0
 

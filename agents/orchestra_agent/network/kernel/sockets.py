@@ -1,8 +1,9 @@
 """Socket helpers for the agent's userspace Service proxy, and for checking and reserving the node's ports.
 
 `datagram_socket` and `connect` choose the network namespace by the address. That matters for a rootless
-agent, whose pods can be reached only from a separate namespace. `is_internal_address` tells whether an
-address needs that namespace, and `netns.socket_towards` creates a socket in the one that an address needs.
+agent, whose pods can be reached only from a separate namespace. `netns.pod_network.is_internal_address`
+tells whether an address needs that namespace, and `netns.socket_towards` creates a socket in the one that an
+address needs.
 """
 
 import asyncio
@@ -68,6 +69,7 @@ def try_lock_name(name: str) -> socket.socket | None:
     """Takes a lock that is shared between processes, by binding an abstract Unix socket with this name.
 
     Returns the socket, which holds the lock until it is closed, or None if the name is already bound.
+    The agents on one machine reserve a port among themselves by locking a name that contains its number.
     """
     lock = socket.socket(socket.AF_UNIX)
     try:

@@ -11,7 +11,7 @@ adds:
 - an element for each endpoint in a map such as `tcp_endpoints`. The endpoints have indexes from 0 without a
   gap, so when an endpoint leaves, the last endpoint takes its index;
 - a chain such as `tcp_one_of_3`, which picks a random index, unless another frontend has already added it;
-- with session affinity or loadBalancerSourceRanges, a dedicated chain `service_HASH` that runs first;
+- with session affinity or loadBalancerSourceRanges, a dedicated chain `service_HASH` that runs before that;
 - with session affinity, a set `clients_HASH` of client addresses for each endpoint.
 
 With externalTrafficPolicy Local, a frontend has a twin with `from_outside` set, for clients outside the
@@ -95,7 +95,8 @@ class Ruleset:
     def __init__(self, layout: NetworkLayout, epoch: str, *, with_timeouts: bool = True) -> None:
         self.layout = layout
         self.epoch = epoch
-        # The IP versions that have a table: those of the pods, and that of the node's address for the tunnel.
+        # The IP versions that have a table: those of the pods, and that of the node's address, whose table
+        # has the rules for the VXLAN tunnel between the nodes.
         self.versions = sorted({layout.address.version, *(family.version for family in layout.families)})
         # The frontends that each owner wants.
         self._wanted_by_owner: dict[FrontendOwner, tuple[NatFrontend, ...]] = {}
@@ -106,7 +107,7 @@ class Ruleset:
         self._installed: dict[NatFrontend, NatTarget] = {}
         # The IP version and name of each shared chain such as `tcp_one_of_3`. They are never deleted.
         self._balancing_chains: set[tuple[int, str]] = set()
-        # For each element of the set `load_balancers`, the number of installed frontends at that address.
+        # For each address in the set `load_balancers`, the number of installed LoadBalancer frontends on it.
         self._load_balancers: Counter[Ip] = Counter()
         # The elements of the set `nodes`.
         self._nodes: set[Ip] = set()
@@ -157,7 +158,8 @@ class Ruleset:
     def owner(self, frontend: NatFrontend) -> FrontendOwner | None:
         """Returns the owner that gets a frontend: the candidate with the lowest rank, then lowest name.
 
-        A target's `Rank` is the reason why the frontend exists, such as a node port or a cluster IP.
+        A target's `Rank` is the reason why the frontend exists, as an IntEnum. For example, a node port has a
+        lower rank than a cluster IP, and a cluster IP a lower one than an external IP.
         """
         candidates = self._candidates.get(frontend, {})
         return min(candidates, key=lambda owner: (candidates[owner].rank, owner), default=None)
@@ -240,11 +242,12 @@ class Ruleset:
             return {("host_ports", protocol_and_port): values[0]}
         key = f"{frontend.ip} . {protocol_and_port}"
         if target.rank is Rank.MASTER:
-            # The address of one of the cluster's API servers gets no NAT, and pods may reach it even on
-            # loopback.
+            # The address of one of the cluster's API servers gets no NAT. The set `masters` exempts an API
+            # server on a loopback address from the rule that drops pods' packets to 127.0.0.0/8.
             return {("services", key): " : accept", ("masters", key): ""}
         if target.rank is Rank.EXEMPT:
-            # Other addresses that get no NAT, such as the cluster IP of a Service that another proxy serves.
+            # Other addresses that get no NAT, such as the cluster IP of a Service that the label
+            # service.kubernetes.io/service-proxy-name assigns to another proxy.
             return {("services", key): " : accept"}
         endpoint_map = _endpoint_map(frontend)
         destination = f"{frontend.ip} . {frontend.port}"

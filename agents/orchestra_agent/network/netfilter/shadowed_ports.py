@@ -1,8 +1,8 @@
 """Warns when a Service's node port shadows a program that listens on the same port of the machine.
 
 The nftables rules intercept the packets first, so such a program gets no clients and sees no error. The agent
-(the node daemon, like the kubelet) runs this check while the node has a pod network. It serves some node
-ports without nftables, through its "userspace proxy", which listens on them and relays the connections.
+(the node daemon, like the kubelet) runs this check while the node has a pod network. The agent serves some
+node ports without nftables, through its "userspace proxy", which listens on them and relays the connections.
 """
 
 import asyncio

@@ -1,8 +1,8 @@
 """Writes one nftables table for NetworkPolicies to the kernel, and keeps the agent's model of its content.
 
 `enforcer.py` calls this in threads. During a change, no pod is ever allowed something that neither the old
-nor the new state allows. So a table is never rebuilt in place: a new one is filled beside it, and a packet
-has to pass both until the old one is deleted.
+nor the new state allows. So `update` changes only the elements of the table's sets. To rebuild a table, a new
+one is filled beside it, and a packet has to pass both until the old one is deleted.
 
 The *layout* describes the node's pod network, and `layout.names` has the names of its devices and tables.
 `sets` is the netlink connection that updates the table's nftables sets. A pod is *isolated* if a policy
@@ -46,7 +46,7 @@ class TableInstaller:
         return self.model.isolates and any(map(_may_forbid, changes))
 
     def end_flows(self, suspects: Iterable[ConntrackEntry]) -> None:
-        """Ends those of these tracked connections that the table forbids."""
+        """Ends those of these connections that the table forbids, by deleting their conntrack entries."""
         flows.end_forbidden(self.layout, self.model, self._sets, self.name, suspects)
 
     def take_drops(self) -> list[tuple[str, drops.Drop, int]]:
@@ -64,6 +64,7 @@ class TableInstaller:
 
 def _may_forbid(change: table.SetChange) -> bool:
     """Returns whether a change isolates a pod, or deletes from one of the sets that allow traffic."""
+    # The sets `ingress_isolated` and `egress_isolated` hold the network devices of the isolated pods.
     if change.name.endswith("isolated"):
         return change.is_added
     return not change.is_added

@@ -71,11 +71,12 @@ async def tunnel_request_for(
     if server.service is None:
         return None
     namespace, name = server.service
-    # A ProxyRight names the permission for a `proxy` subresource. It marks the tunnel as a Service proxy, so
-    # the agent does not connect to a port that listens only on the pod's loopback interface, as it would for
-    # port forwarding.
+    # A ProxyRight names the permission that has authorized a request to a `proxy` subresource, here `create`
+    # on services/proxy. It marks the tunnel as a Service proxy, so the agent does not connect to a port that
+    # listens only on the pod's loopback interface, as it would for port forwarding.
     right = streams.ProxyRight(verb="create", resource="services", name=name)
-    # With `for_master`, the tunnel has limits of its own, which users' streams cannot use up.
+    # With `for_master`, the tunnel counts against a separate limit on the number of a node's open streams,
+    # which users' streams (logs, exec) cannot use up.
     port = streams.PortRequest(port=endpoint.port, proxy=right, for_master=True)
     if endpoint.pod:
         pods = [await objects.get(POD, namespace, endpoint.pod)]

@@ -106,8 +106,9 @@ class BinderReconciler:
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         if new is None:
-            # After a user has deleted a provisioned volume or its claim, the volume may be marked so that its
-            # node erases the data. It need not wait for a node that is gone.
+            # After a user has deleted a provisioned volume or its claim, the volume may be marked so that the
+            # nodes with its data erase it. A PersistentVolume that is being deleted waits until they have
+            # done so, but not for a node that is gone.
             self._enqueue(
                 [volume for volume in self._caches.volumes.list() if volumes.is_marked_for_erasure(volume)]
             )
@@ -160,6 +161,7 @@ class BinderReconciler:
         node = users[0].spec.nodeName if users else claim.metadata.annotations.get(volumes.SELECTED_NODE, "")
         observed = ClaimObserved(
             named_volume=named,
+            # The volumes whose claimRef already names this claim.
             reserved=caches.volumes_for(claim_key(claim)),
             free=() if name else caches.volumes_for(UNBOUND),
             storage_class=caches.class_of(claim),

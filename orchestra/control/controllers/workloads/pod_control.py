@@ -74,9 +74,10 @@ class PodControl:
     async def apply(self, owner: WorkloadObject, actions: PodActions) -> PodChanges:
         """Performs the actions, and returns what was done.
 
-        In `actions`, `ownership` has the pods to adopt and to release, `delete` has active pods, and `remove`
-        has finished pods. An error of a create or a delete is returned in the result, so that the caller can
-        write the status before it raises the error.
+        In `actions`, `ownership` has the pods to adopt and to release, `delete` has active pods, `remove` has
+        finished pods, and `reset_ready` has pods whose Ready condition is dated in the future. An error of a
+        create or a delete is returned in the result, so that the caller can write the status before it raises
+        the error.
 
         Raises: Conflict when a pod cannot be adopted.
         """

@@ -9,7 +9,8 @@ A "shape" (PodShape) has the fields of a pod that affect scheduling. There are t
 filters read only the Node object, capacity filters check resources and host ports, and inter-pod filters
 check affinity and topology spread. The latter return an Exclusion for each rule: the nodes that it rules out.
 `Candidates` has the nodes that pass the node and inter-pod filters. Their capacity is checked only on demand:
-`find_node` searches a set for a node with room, and `shortages` lists why one node has no room.
+`candidates.find_node(nodes, start)` searches a set for a node with room, beginning at the node number
+`start`. `shortages` lists why one node has no room.
 
 A caller may limit the work of one call, so that it does not block the event loop (`model/work_budget.py`).
 The methods then raise DecisionPaused at that limit, and repeating the call continues the work.
@@ -131,8 +132,10 @@ class SchedulingCycle:
                 if reason != affinity.REJECTION_REASON:
                     by_reason = {affinity.REJECTION_REASON: nodes.all ^ node.bit, reason: node.bit}
         else:
-            # The cache key must have every field of the shape that a node filter reads. The needs are
-            # features of the container runtime, a pod network, and the enforcement of a NetworkPolicy.
+            # `partition` groups the nodes by their rejection reason, and caches the result under `key`. So
+            # the key must have every field of the shape that a node filter reads. `needs` has what the pod
+            # needs from its node: features of the container runtime (`isolation`), a pod network, and the
+            # enforcement of the NetworkPolicy named `policy`.
             needs = shape.isolation, shape.needs_pod_network, shape.policy
             key = "node filters", shape.node_selector, shape.affinity_bytes, shape.tolerations, needs
             by_reason = nodes.partition(key, partial(_node_filter_reason, shape))
@@ -212,12 +215,14 @@ class SchedulingCycle:
         found = []
         for exclusion in self.exclusions(shape):
             if exclusion.nodes & node.bit:
-                # This counts, for each topology domain, the pods that the rule selects (`counter.query`).
+                # This counts, for each topology domain, the pods that the rule selects (`counter.query`). It
+                # is None if the node is excluded only because the pod has an invalid selector.
                 counter = exclusion.counter
                 domain = node.labels.get(exclusion.key)
                 if counter is None or not counter.count_at(node):
                     found.append(RuleViolation(exclusion, domain, 0, ()))
                     continue
+                # `nodes_with_pods_near` yields the nodes in this node's domain that have selected pods.
                 uids = (
                     uid
                     for node_in_domain in counter.nodes_with_pods_near(node)

@@ -3,8 +3,8 @@
 The result is part of the pod's PodShape, which is the scheduler's summary of all that decides where a pod may
 run. The scheduler plugins InterPodAffinity and PodTopologySpread evaluate the rules.
 
-NOTHING is the selector that matches no labels at all, and `selector.nothing` is true for it. It stands for a
-LabelSelector that is unset or invalid.
+NOTHING is the selector that never matches, whatever the labels are, and `selector.nothing` is true for it. It
+stands for a LabelSelector that is unset or invalid.
 
 A rule's "scope" is the set of pods that it selects, by labels and namespaces. "Tags" are index keys that let
 `topology_counts.py` match pods with scopes without testing every pair: a pod can be in a scope only if the

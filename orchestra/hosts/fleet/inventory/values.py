@@ -55,7 +55,8 @@ def read_text(path: Path) -> str:
 def read_tree(text: str) -> TreeNode:
     """Parses a YAML or JSON text that holds one document, and returns its root."""
     root = TreeNode(line=1, value=None)
-    # The parser rejects Ansible's YAML tags, so they are removed. Most are on variables that we ignore.
+    # The parser rejects Ansible's YAML tags, so they are removed. Most are on Ansible variables that
+    # Orchestra does not read.
     text = text.replace(": !vault |", ": |").replace(": !unsafe ", ": ")
     # The budget limits the document's size, also after its YAML aliases are expanded.
     for document in read_documents(text.encode(), Budget()):

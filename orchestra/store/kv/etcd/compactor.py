@@ -32,10 +32,10 @@ class CompactionPlanner:
         self._retention = retention
         # The newest revision to which etcd is known to be compacted.
         self._compacted = 0
-        # The newest written revision, and the total size of all values written up to it.
+        # The newest written revision, and the total size of the values written since the planner's creation.
         self._revision = revision
         self._bytes = 0
-        # Samples of (revision, total size of the values written up to it), ascending.
+        # Samples of (`_revision`, `_bytes`), ascending.
         self._marks: deque[tuple[int, int]] = deque([(revision, 0)])
 
     def wrote(self, revision: int, value_bytes: int) -> None:

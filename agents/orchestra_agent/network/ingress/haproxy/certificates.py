@@ -38,11 +38,12 @@ def choose_certificates(
 ) -> dict[str, str]:
     """Maps each server name that needs a crt-list line to its certificate, and "" to the default, if any.
 
-    `usable` has the PEM of each certificate that HAProxy accepts.
+    `usable` maps the NAMESPACE/SECRET of each certificate that HAProxy accepts to its PEM.
 
-    HAProxy's wildcards match only one label. So a deeper name under a wildcard host gets its own line if
-    another host or the wildcard's certificate has that name. The same holds for the nameless host, whose
-    certificate never replaces the front's own default.
+    HAProxy's wildcards match only one label, so a name such as a.b.c needs its own line to get the
+    certificate of the host *.c. It gets one if it is the name of a host, or is listed in that certificate.
+    Likewise, each name in the nameless host's certificate gets a line. That certificate is the default only
+    if the front has no usable `default_certificate`.
     """
     # The certificate of each host that has its own.
     own: dict[_Key, str] = {}
@@ -86,7 +87,7 @@ def _inheritable(keys: list[_Key], own: Mapping[_Key, str], hosts: list[routes.H
     trusted = trusted_namespaces(hosts[0])
     if trusted is None:
         # The name belongs to a Gateway API route. An Ingress's wildcard must not replace the certificate of
-        # the Gateway's listener, which is the first host without `one_label`.
+        # the Gateway's listener, which is the most specific host in `keys` without `one_label`.
         listener = next((key for key in keys if not key[1]), keys[0])
         trusted = {namespaces[listener]}
     return [key for key in keys if namespaces[key] in trusted]

@@ -20,8 +20,8 @@ SCALING_ACTIVE: Final = "ScalingActive"
 SCALING_LIMITED: Final = "ScalingLimited"
 VALID_METRIC: Final = "ValidMetricFound"
 
-# A change of a value is noise if it is within this fraction of the target, or of the value in the stored
-# status.
+# A change of a metric's value is noise if it is within this fraction of the metric's target value, or of the
+# value in the stored status.
 _NOISE_SHARE: Final = 0.05
 # How much an idle pod's usage varies, in thousandths of the resource's unit: 3 millicores, and 1 MiB.
 _NOISE: Final = {"cpu": 3, "memory": 1000 << 20}
@@ -65,7 +65,7 @@ class AutoscalerReport:
         self.status.currentMetrics.extend(metrics)
 
     def scale_unreadable(self, error: str) -> None:
-        """Reports that the target's scale cannot be read."""
+        """Reports that the scale subresource of the workload (the scaleTargetRef) cannot be read."""
         message = f"the HPA controller was unable to get the target's current scale: {error}"
         self.set(ABLE_TO_SCALE, ("FailedGetScale", message), holds=False)
         self.warnings.append(("FailedGetScale", error))
@@ -73,14 +73,14 @@ class AutoscalerReport:
         self.set_metrics([])
 
     def rescaled(self, replicas: int) -> None:
-        """Reports that the target was scaled to `replicas`."""
+        """Reports that the workload was scaled to `replicas`."""
         message = f"the HPA controller was able to update the target scale to {replicas}"
         self.set(ABLE_TO_SCALE, ("SucceededRescale", message), holds=True)
         self.status.desiredReplicas = replicas
         self.status.lastScaleTime.CopyFrom(self._now)
 
     def rescale_failed(self, event: str, error: str) -> None:
-        """Reports that scaling the target has failed. `event` describes the attempted change."""
+        """Reports that scaling the workload has failed. `event` describes the attempted change."""
         message = f"the HPA controller was unable to update the target scale: {error}"
         self.set(ABLE_TO_SCALE, ("FailedUpdateScale", message), holds=False)
         self.warnings.append(("FailedRescale", f"{event}; error: {error}"))
@@ -101,7 +101,8 @@ def _significant_parts(status: v2.HorizontalPodAutoscalerStatus) -> object:
     conditions: list[object] = []
     for condition in status.conditions:
         if condition.reason == VALID_METRIC:
-            # The message names the highest metric, which alternates while the workload is idle.
+            # The message names the metric that asks for the most replicas, which alternates while the
+            # workload is idle.
             conditions.append((condition.type, VALID_METRIC))
         elif condition.reason in (TOO_FEW[0], WITHIN_RANGE[0]):
             # These are the reasons TooFewReplicas and DesiredWithinRange. The recommended number of replicas

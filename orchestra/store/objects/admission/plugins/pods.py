@@ -36,12 +36,13 @@ class DefaultTolerations(Plugin["core.Pod"]):
     operations = (CREATE, UPDATE)
 
     async def mutate(self, request: "Request[core.Pod]") -> None:
-        # This also annotates a pod whose author has written one of the default tolerations explicitly. The
-        # node lifecycle controller honors an explicit toleration of unreachable nodes, but not the default.
+        # If the pod's author wrote a toleration that equals the default for unreachable nodes, this also
+        # marks the pod with the annotation orchestra.dev/own-toleration. The node lifecycle controller
+        # ignores that toleration on an unmarked pod.
         default_tolerations.add_defaults(request.obj, request.old)
 
     async def mutate_again(self, request: "Request[core.Pod]") -> None:
-        # This adds no such annotation, because `mutate` itself may have added the default tolerations.
+        # This never adds that annotation, because the toleration may now come from `mutate`, not the author.
         default_tolerations.add_missing(request.obj, request.old)
 
 
@@ -123,8 +124,9 @@ class PodPriority(LookupPlugin["core.Pod"]):
             found = priorities.default_of(
                 await self._lookups.get_all(request, PRIORITY_CLASS, only=_IS_DEFAULT)
             )
-        # This sets the pod's priority and preemption policy. It returns an error message only if a pod
-        # without a class sets its own preemption policy, which Kubernetes would refuse.
+        # This sets the pod's priority and preemption policy. It raises Forbidden if the named class does not
+        # exist, or the pod contradicts its class. It returns an error message only if a pod without a class
+        # sets a preemption policy other than the default, which Kubernetes would refuse.
         if why := priorities.admit(request.obj, found):
             request.refuse_if_strict(why)
 
@@ -149,7 +151,10 @@ class PriorityClassRules(LookupPlugin["scheduling.PriorityClass"]):
 
 
 class PodRuntimeClass(LookupPlugin["core.Pod"]):
-    """Gives a new pod the overhead, the node selector and the tolerations of its RuntimeClass."""
+    """Gives a new pod the overhead, the node selector and the tolerations of its RuntimeClass.
+
+    It runs only for CREATE, which is the default of `operations`.
+    """
 
     kinds = (POD,)
 
@@ -160,7 +165,7 @@ class PodRuntimeClass(LookupPlugin["core.Pod"]):
             name = pod.spec.runtimeClassName
             found = await self._lookups.get(request, RUNTIME_CLASS, name) if name else None
             # This changes the pod in place. It raises Forbidden if the class does not exist, contradicts the
-            # pod, or is for a sandboxed runtime.
+            # pod, or asks for a sandboxed runtime such as gVisor or Kata, which Orchestra's nodes lack.
             runtime_classes.admit(pod, found)
             if found is not None:
                 # There is a warning if Orchestra's nodes do not provide the class's handler.
