@@ -29,7 +29,7 @@ _CONFIG_BYTES_MAX = 1 << 20
 _WORD = r"(?:[A-Za-z]|[0-9][\w.]*?[g-np-su-wyz]|[0-9]+(?:\.[0-9]+){3}:[0-9])(?:[\w+/=.,@:-]*[\w+/=])?"
 # `KEY:` or `KEY: VALUE`, indented by up to two levels. The groups are the indentation, the key and the value.
 _PLAIN_LINE = rf"(?a)((?:  ){{0,2}})({_WORD}):(?: ({_WORD}))?"
-# YAML limits the length of such a key to 1,024 characters.
+# YAML limits the key in `KEY: VALUE` to 1,024 characters. A key above _KEY_MAX is left to the full parser.
 _KEY_MAX = 1000
 _YAML_KEYWORDS = ("null", "true", "false", "yes", "no", "on", "off", "y", "n")
 

@@ -65,7 +65,8 @@ class AuthService:
         except Unauthorized as error:
             self._gate.log_refusal("Authenticate", CALLER_ADDRESS.get(), error)
             raise EtcdError(AUTH_FAILED) from None
-        # etcdctl splits --user at the first colon, so "system:serviceaccount:NAMESPACE:NAME" logs in as NAME.
+        # etcdctl splits --user at the first colon, so it cannot send "system:serviceaccount:NAMESPACE:NAME".
+        # The part after the last colon is therefore accepted too.
         if request.name not in (user.name, user.name.rpartition(":")[2]):
             raise EtcdError(AUTH_FAILED)
         return pb.AuthenticateResponse(header=self._headers.at_current_revision(), token=request.password)

@@ -4,9 +4,9 @@ The wrappers also end streams when the server stops, and implement etcd's "requi
 that sets it gets an error while the Raft group has no leader, instead of waiting. They add no deadline to
 those of the client and the store.
 
-Orchestra serves etcd's API from its own Raft-replicated store, and `Backend` is this master's member of that
-Raft group. An `RpcStatus`, such as NO_LEADER or STOPPED, is the gRPC code and message of one of etcd's
-errors.
+Orchestra serves etcd's API from its own Raft-replicated store. Each master (control plane server) is a member
+of that Raft group, and `Backend` is the local member. An `RpcStatus`, such as NO_LEADER or STOPPED, is the
+gRPC code and message of one of etcd's errors.
 """
 
 import asyncio
@@ -76,6 +76,7 @@ class MethodFactory:
                 yield method_of(method, self._wrap_stream(handler))
             else:
                 request = None if takes_encoded(handler) else GetMessageClass(method.input_type)
+                # The wrapper always gets the request's bytes, and decodes them if `request` is a class.
                 yield method_of(method, self._wrap_unary(handler, request), takes_encoded=True)
 
     def _wrap_unary(

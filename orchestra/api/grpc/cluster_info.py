@@ -142,8 +142,8 @@ class ClusterService:
     async def HomeRoot(self, request: api.HomeRootRequest, context: Context) -> api.HomeRootResponse:
         """Returns the root certificate of the CA that signs Ingress certificates for private host names."""
         authority = await import_in_thread("orchestra.control.edge.certificates.ca_secrets")
-        # `home_authority` reads or creates the CA's Secret. `guarded(())` gives it a store that skips the
-        # admission checks of the caller, who gets only the public certificate.
+        # `home_authority` reads or creates the CA's Secret. `guarded(())` gives it a store without the
+        # admission plugins that check the API caller. The caller gets only the public certificate.
         return api.HomeRootResponse(
             certificate=(await authority.home_authority(self._objects.guarded(()))).root
         )

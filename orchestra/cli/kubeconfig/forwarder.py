@@ -2,9 +2,9 @@
 
 It lets a kubeconfig, which names one server, use a cluster with several masters (control plane servers). The
 kubeconfig's credential plugin (`plugin.py`) starts it with the path of a "profile", the file that has the
-port and the masters' addresses. It does not terminate TLS, so clients still verify the master, and another
-local user who connects gains no access. The exception is an insecure cluster, whose masters have no TLS:
-there the forwarder terminates it, because clients run a plugin only for an HTTPS server.
+port and the masters' addresses. The forwarder does not terminate TLS, so clients still verify the master, and
+another local user who connects gains no access. The exception is an insecure cluster, whose masters have no
+TLS: there the forwarder terminates it, because clients run a plugin only for an HTTPS server.
 
 It exits when it has been idle for a while and all processes that have run the plugin have exited.
 """

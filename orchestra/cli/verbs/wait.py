@@ -187,7 +187,8 @@ async def _wait(session: Session) -> int:
     lines = []
     for (kind, name, obj), answer in zip(names, answers, strict=True):
         if isinstance(answer, TimeoutError):
-            # `resource` is the plural with the API group, such as `deployments.apps`.
+            # `resource` adds the API group to the plural, as in `deployments.apps`. A custom kind is printed
+            # without its group.
             plural = kind.resource if kind.is_built_in else kind.plural
             lines.append(f"error: timed out waiting for the condition on {plural}/{name}")
             if obj is not None and wanted.startswith("condition=") and len(names) <= _EXPLAINED_MAX:
@@ -211,8 +212,8 @@ async def _find_targets(
 ) -> tuple[FoundObjects, list[tuple[Kind, str, str]]]:
     """Returns the existing objects to wait for, and for --for=create each awaited kind, namespace and name.
 
-    For --for=create with a selector, it waits until an object matches. `custom=True` makes the lookups accept
-    custom resources as well as built-in kinds.
+    For --for=create with a selector, it waits until an object matches. `find` gets the objects that the
+    command line names by file, by name or by selector, and `custom=True` makes it accept custom resources.
     """
     if wanted == "create" and session.arguments:
         selection = await select_with_custom_kinds(session, session.arguments)

@@ -3,6 +3,7 @@
 The "subject" is what the user asks about: a URL, an object, or a manifest. Its answer has up to two parts:
 
 - The "diagnosis" is a chain of causes, such as from a host name through a Service to a crashing container.
+  Each of its `steps` is about one object (`ref`) or one `container` of a pod, and has a `state` such as BAD.
   The master (control plane server) that runs the controllers computes it.
 - The "placement" says which nodes can take the pods of a pod or workload, and why the others cannot. This
   process computes it by simulating the scheduler (`control/why`), so that it also covers manifests that are
@@ -104,6 +105,7 @@ def _load_manifests(session: Session) -> dict[str, list[ApiObject]]:
         if loaded.problems:
             # The command fails, and prints each problem as an error message.
             raise Reported(loaded.problems)
+        # Custom objects are loaded as dictionaries.
         objects = [obj for obj in loaded.objects if not isinstance(obj, dict)]
         set_namespaces(objects, session.settings.namespace, session.settings.is_namespace_explicit)
         by_file["the manifest" if name == "-" else name] = objects
@@ -161,13 +163,14 @@ def _makes_pods(obj: ApiObject) -> bool:
 async def _simulate_scheduling(
     session: Session, cluster: ClusterReader, objects: Sequence[ApiObject], files: dict[int, str]
 ) -> list[SchedulingResult]:
-    """Returns the placement of each pod or workload. `files` has each manifest's file name, by its id()."""
+    """Returns the placement of each pod or workload. `files` maps an object's id() to its manifest file."""
     # `may_write` allows dry-run creates of pods, which show what admission does to them.
     results = await explain_scheduling(cluster, objects, files, may_write=True)
     for index, result in enumerate(results):
         if result.hidden and result.fits is False:
             # The user may not list all that the simulation needs, so this adds the real scheduler's Event
-            # about the node that comes closest to fitting the pod.
+            # about the node that comes closest to fitting the pod. `answer.pod` is the pod that the user has
+            # named, or else the workload's first pod that gets no node.
             results[index] = replace(result, event=await nearest_node_message(session, result.answer.pod))
     known = {node.metadata.name for node in await cluster.stored(NODE)}
     unknown = sorted(set(session.options.node) - known)

@@ -130,13 +130,14 @@ class MastersCalls:
                 return
             except CallError as error:
                 api_error = self._connection.api_error(error)
+                # `sent` is False if the master has certainly not processed the request.
                 was_sent = error.sent
                 if started or not isinstance(api_error, Unavailable):
                     raise api_error from None
             finally:
                 call.cancel()
                 endpoint.call_ended()
-            # An error that a master has sent is more useful than a failure to reach another master.
+            # An error from a master that got the request is more useful than a failure to reach another one.
             if best_error is None or was_sent:
                 best_error = api_error
             self._connection.fail_over(endpoint)

@@ -3,9 +3,9 @@
 The backup is copied over SSH to the host of the first master, whose data directory is restored from it. The
 other hosts then join as usual, and at the end the persistent volumes are restored. `launch.py` calls these
 steps. A `FleetOperation` is one run of an `orchestra fleet` command: `remotes` has all of its hosts, and
-`working` those that have not failed. Its `cluster` is a client that runs `orchestra` commands over SSH on a
-master's host. A host's "roles" are its services, MASTER (control plane) and AGENT (node). The "inventory" is
-the user's list of the hosts and their settings.
+`working` those without a `failure`. Its `cluster` is a client that runs `orchestra` commands over SSH on a
+master's host. A host's `installed.roles` are the services that are set up on it, MASTER (control plane) and
+AGENT (node). The "inventory" is the user's list of the hosts and their settings.
 """
 
 import math
@@ -19,8 +19,8 @@ from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.services.layout import AGENT, MASTER
 
-# The first master's host keeps the backup in this folder until the restore has finished. So the file also
-# marks a restore as unfinished.
+# The first master's host keeps the backup in this folder until the restore has finished. So a restore is
+# unfinished as long as _BACKUP_FILE exists.
 RESTORE_FOLDER: Final = "/var/lib/orchestra-restore"
 _BACKUP_FILE: Final = f"{RESTORE_FOLDER}/backup"
 _COPY_SCRIPT: Final = 'set -e; umask 077; mkdir -p "${1%/*}"; cat >"$1"'

@@ -1,7 +1,8 @@
-"""The log of a master or an agent (the node daemon) on a machine without systemd's journal.
+"""The log of Orchestra's services on a machine without systemd's journal.
 
-Orchestra's own supervisor process (`supervisor.py`) appends its child's output to the log, and `orchestra
-service logs` reads it. The log is rotated by size, and one older file is kept.
+A service is a master (a control plane server) or an agent (the node daemon). Orchestra's own supervisor
+process (`supervisor.py`) runs it, and appends its output to the log, which `orchestra service logs` reads.
+The log is rotated by size, and one older file is kept.
 """
 
 import contextlib

@@ -58,8 +58,8 @@ log = logs.get_logger("processes")
 
 _PR_SET_PDEATHSIG: Final = 1
 # When the parent has been silent for the first of these numbers of exchange intervals, clients are sent to
-# other masters. After the second, the child gives up leadership. That is longer than Raft leaves the
-# leadership with a master that is merely busy.
+# other masters. After the second, the child gives up leadership. That is longer than the 3 s for which an
+# overloaded parent can keep the other masters from starting a Raft election (see `busy_notifier.py`).
 _REDIRECT_INTERVALS: Final = round(1.5 / EXCHANGE_SECONDS)
 _STEP_DOWN_INTERVALS: Final = round(3.2 / EXCHANGE_SECONDS)
 _PARENT_SILENT: Final = "the store of this master does not answer"
@@ -101,6 +101,7 @@ class Child:
             self._parts = parts
             server = parts.server
             supervisor = parts.supervisor
+            # The port of the master's API, on which the parent listens.
             parts.port = startup.port
             # Actors are the background tasks that a supervisor runs and restarts.
             parts.parent_actors = lambda: backend.state.actors
@@ -119,13 +120,14 @@ class Child:
             # Keeps this process's cache of the CustomResourceDefinitions current.
             supervisor.start("definitions", parts.objects.defined.run)
             if self._name == CONTROLLERS:
-                # The runner runs the control plane whenever this master leads.
+                # This child is the one for the control plane. The runner runs it whenever this master leads.
                 runner = await load_runner(parts)
                 # The other processes forward calls for the control plane to this loopback address.
                 address = f"127.0.0.1:{await server.start('127.0.0.1:0')}"
                 supervisor.start("control-plane", runner.run)
                 if startup.parent_runs_control_plane:
-                    # The parent's own control plane continues until this child is ready to take over.
+                    # A master begins as one process. The control plane that the parent has run since then
+                    # continues until this child has filled its informer caches, and so can take over.
                     await runner.caches_filled.wait()
             else:
                 address = ""
@@ -145,6 +147,7 @@ class Child:
                 await server.stop(STOP_GRACE_SECONDS)
 
     def _forwarder(self) -> ControlPlaneForwarder:
+        # `dial_tls` returns the client's TLS settings for a connection to an address.
         return ControlPlaneForwarder(lambda: self._backend.state.control_address, self._gate.keys.dial_tls)
 
     async def _watch_silence(self) -> None:

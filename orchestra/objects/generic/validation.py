@@ -80,7 +80,7 @@ def validate_status_update(new: ApiObject, old: ApiObject) -> list[Violation]:
 
 
 def warnings_of(obj: ApiObject, old: ApiObject | None = None) -> list[Violation]:
-    """Returns warnings about fields that are valid but may not work as the user expects, in field order.
+    """Returns warnings about fields that are valid but may not work as the user expects.
 
     `old` is the stored object in an update, and None in a create.
     """

@@ -1,7 +1,8 @@
 """Custom kinds and their objects as an API client sees them: in one served version, with JSON content.
 
 The client library and the command line do not read CustomResourceDefinitions. They get a kind's names from a
-master (the gRPC message `api.ServedKind`), and leave defaulting and validation to the master.
+master (a control plane server) in the gRPC message `api.ServedKind`, and leave defaulting and validation to
+the master.
 """
 
 from collections.abc import Iterable
@@ -56,7 +57,8 @@ class ParsedObject:
         self.content = content
 
 
-# A `Resource` is the server's description of a kind in one API version. It has the same names as a `Kind`.
+# A `Resource` is the server's description of a kind in one API version. Like a `Kind`, it has the attributes
+# that `served_named` reads.
 _KindOrResourceT = TypeVar("_KindOrResourceT", Kind, "Resource")
 
 

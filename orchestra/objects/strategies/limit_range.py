@@ -83,7 +83,8 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
                 )
             errors.unique(f"{path}.type", item.type, types)
             _validate_quantities(errors, path, item)
-            # The quantities can be compared only if they could all be parsed.
+            # The quantities can be compared only if they could all be parsed. So every violation so far must
+            # be one that was added to `errors.lenient`.
             if all(each.lenient for each in errors.violations):
                 _validate_ordering(errors, path, item)
 

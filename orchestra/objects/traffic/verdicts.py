@@ -138,7 +138,7 @@ class PolicyEvaluator:
     """Evaluates a set of policies.
 
     `pods` and `nodes` are needed only to find endpoints by their address. `api_servers` has the IP address
-    and the port of each master's API.
+    and the port of the API of each master (control plane server).
     """
 
     def __init__(
@@ -163,6 +163,7 @@ class PolicyEvaluator:
             ]
             endpoints += (
                 *proxy_and_dns_endpoints(node),
+                # The name of a node's endpoint, and the node that it is on, are both the node's name.
                 *(TrafficEndpoint(Role.NODE, name, name, (address,)) for address in own),
             )
         # The endpoints that claim each IP address. An old pod's status may still list a newer pod's address.
@@ -174,6 +175,7 @@ class PolicyEvaluator:
     def endpoint_at(self, address: str) -> TrafficEndpoint:
         """Returns the pod or node that owns an IP address. An unknown address is outside the cluster."""
         address = canonical_address(address)
+        # Of several pods that claim the address, `address_owner` picks the one that has started last.
         return address_owner(self._claimants.get(address, ())) or TrafficEndpoint(
             Role.OUTSIDE, addresses=(address,)
         )

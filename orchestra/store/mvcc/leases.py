@@ -2,9 +2,10 @@
 
 A `Lease` is part of the replicated state: it has the lease's keys, and its remaining time as the Raft leader
 last wrote it to the log. Deadlines are not replicated. Only the leader's "lessor" (`store/kv/lessor.py`)
-keeps them, by its own monotonic clock, and proposes expiries to the log. A renewal changes only a deadline,
-so it normally writes nothing. It updates the record only if that has less time than the renewal gives. A new
-leader starts each lease with the remaining time in its record, so no lease ends early.
+keeps them, by its own monotonic clock, and proposes expiries to the log. A new leader starts each lease with
+the remaining time in its record. That time begins as the full time to live, and the lessor occasionally
+lowers it to the time that is really left. A renewal changes only the deadline, unless the recorded time has
+been lowered: it then raises that again, so that no lease ends early.
 """
 
 from collections.abc import Iterable, Sequence
@@ -68,7 +69,10 @@ class LeaseDeadlines:
         self._expiring.discard(lease)
 
     def take_due(self, now_ns: int, limit: int) -> Sequence[int]:
-        """Returns up to `limit` expired leases, and marks them as expiring. The caller proposes that."""
+        """Returns up to `limit` expired leases, and marks them as expiring.
+
+        The caller must propose their expiry to the Raft log.
+        """
         due: list[int] = []
         while len(due) < limit:
             deadline = self.next_deadline_ns()

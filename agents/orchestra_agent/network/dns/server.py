@@ -72,8 +72,9 @@ class DnsServer:
 
     def _respond(self, own_address: str, tcp: bool, query: bytes, client: str) -> bytes | asyncio.Task[bytes]:
         """Returns a query's reply, a task for it if a resolver must be asked, or b"" to send nothing."""
-        # The UDP server has already checked the cache. Entries omit the first two bytes, the message id.
-        # The key of a TCP query is wrapped in a tuple, because its reply may be longer than over UDP.
+        # The UDP server has already checked the cache, which maps queries to replies, both without their
+        # first two bytes, the message id. A TCP query is wrapped in a tuple, so that it has another entry
+        # than the same query over UDP, whose reply may have to be shorter.
         if tcp:
             cached = self.replies.by_query.get((query[2:],))
             if cached:

@@ -1,8 +1,8 @@
 """Decides which addresses of a LoadBalancer Service are announced, and which nodes can serve its clients.
 
-The agents elect one node for each address, which answers ARP and NDP for it. `announcer.py` uses this module
-to decide whether its node is a candidate. `service_health.py` uses it to answer the health checks of external
-load balancers, at a Service's healthCheckNodePort.
+The agents (the node daemons) elect one node for each address, which answers ARP and NDP for it.
+`announcer.py` uses this module to decide whether its node is a candidate. `service_health.py` uses it to
+answer the health checks of external load balancers, at a Service's healthCheckNodePort.
 """
 
 from collections.abc import Collection
@@ -17,9 +17,9 @@ from orchestra_agent.network.services.endpoints import has_ready_endpoints, is_a
 def announced_addresses(service: core.Service, pool: str | None) -> list[bytes]:
     """Returns the packed addresses that the agents announce for a Service.
 
-    `pool` has the cluster's addresses for load balancers, from the flag --load-balancer-pool of the control
-    plane. Addresses outside it are left to another controller, as are all addresses of a Service with a
-    loadBalancerClass.
+    `pool` is the text of the control plane's flag --load-balancer-pool, which lists the cluster's addresses
+    for load balancers. None means that it is unknown, and then every address counts as inside it. Addresses
+    outside it are left to another controller, as are all addresses of a Service with a loadBalancerClass.
     """
     if service.spec.type != "LoadBalancer" or service.spec.loadBalancerClass:
         return []

@@ -7,14 +7,17 @@ A pod's `Stage` is more detailed than its phase. It is OPENING while the volumes
 and then RUNNING. A deleted pod is DRAINING until no node routes new connections to it. STOPPING stops the
 containers, CLOSING removes the sandbox, and CLOSED is the end. RESTARTING restarts all containers in place.
 A pod's `failure` is the (reason, message) with which it has failed as a whole, for instance by an eviction.
+Its `sandbox_error` is why the sandbox cannot be created yet, or "".
 
 `Phase` is the state of one container, not the pod's phase. WAITING waits for the sandbox or for earlier
 containers, STARTING pulls the image and creates the process, BACKOFF waits for another start, and DONE is not
 restarted. A container `is_active` while it is starting, running or stopping.
 
-A run is one start of a container, numbered from 1. `termination` is a container's most recent exit, which
-moves to `last_termination` when the next run has started. Its `plan` holds the settings from its manifest.
-`start_blocked` means that its last start failed before anything ran, for lack of an image or configuration.
+A container's `plan` holds the settings from its manifest. A run is one start of a container, and `run` is the
+number of the newest, or 0 before the first. `termination` is the most recent exit, which moves to
+`last_termination` when the next run has started. `start_blocked` means that the last start failed before
+anything ran, for lack of an image or configuration. `reason` then names that failure, for the status.
+`message` says why the container is waiting.
 """
 
 from collections.abc import Mapping, Sequence
@@ -62,7 +65,7 @@ def phase_of(state: PodState) -> str:
 
 
 def is_preparing(state: PodState) -> bool:
-    """Whether the pod is starting for the first time, without a failure. Its status is then sent later."""
+    """Whether the pod is in its first start, without a failure. `reporting.py` then delays its status."""
     return (
         phase_of(state) == "Pending"
         and state.stage in (Stage.OPENING, Stage.RUNNING)
@@ -161,14 +164,16 @@ def _container_status(
     # always for an ephemeral container.
     if container.allocated:
         status.allocatedResources.MergeFrom(from_amounts(container.allocated).requests)
-        # A running container shows the resources in force in its cgroup, which lag behind during a resize.
+        # A running container shows `applied`, the resources in force in its cgroup, which lag behind
+        # `allocated` during a resize.
         amounts = (container.applied or ()) if container.is_running else container.allocated
         status.resources.CopyFrom(from_amounts(amounts))
     elif container.allocated is not None or container.plan.is_ephemeral:
         # If the field is missing, Go clients assume that the node cannot resize pods, or dereference nil.
         status.resources.SetInParent()
     if container.user:
-        # The tuple is (uid, gid, further groups...). The supplemental groups include the gid.
+        # The tuple is (user ID, group ID, further group IDs...). The supplemental groups include the first
+        # group ID as well.
         user = status.user.linux
         user.uid, user.gid = container.user[:2]
         user.supplementalGroups.extend(container.user[1:])
@@ -180,7 +185,7 @@ def _container_status(
             mount_status.recursiveReadOnly = "Enabled" if is_recursive else "Disabled"
     for port in facts.ports.get(name, ()):
         # This field is Orchestra's extension of ContainerStatus. For a pod that shares the node's network,
-        # the node may choose other ports than the manifest names.
+        # the node may choose other ports than the manifest names. `port.host` is the IP address to listen on.
         entry = status.ports.add(
             containerPort=port.container_port,
             hostPort=port.host_port,

@@ -77,7 +77,8 @@ class _ContainerHistory:
         self.counts_from_ns = now_ns + WARM_UP_NS - min(max(sample.age_ns, 0), WARM_UP_NS)
         self.cpu = SpikeDetector(_CPU_FLOOR_MILLIS)
         self.memory = SpikeDetector(_MEMORY_FLOOR_KIB)
-        # RISE_SPANS are the lengths of rises, in samples, that the detector looks for. Keep the longest.
+        # RISE_SPANS are the lengths of rises, in samples, that the detector looks for. This keeps enough
+        # points for the longest, which is the last.
         self.cpu_points = deque([_CpuPoint(now_ns, 0)], maxlen=RISE_SPANS[-1])
         # The start of the next report's window, and the start of the last report's window.
         self.next_window_start = self.last_window_start = self.cpu_points[0]
@@ -94,7 +95,8 @@ class _ContainerHistory:
         if then_ns < self.counts_from_ns:
             self.next_window_start = self.last_window_start = self.cpu_points[-1]
             return False
-        # The sample is in millicores. `span` is the length of a sharp rise in samples, or 0 without one.
+        # The detector gets the millicores used since the previous sample. `span` is the length of a sharp
+        # rise in samples, or 0 without one.
         span = self.cpu.add(spent_ns * 1000 // max(1, now_ns - then_ns))
         # The first sample of a rise is left out, because the rise has begun somewhere within it.
         self.rise_ns = now_ns - self.cpu_points[-span].at_ns if span else 0

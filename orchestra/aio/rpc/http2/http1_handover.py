@@ -1,8 +1,8 @@
 """Hands an HTTP/1 connection on a gRPC server's port over to aiohttp.
 
 The server creates an `Http1Handover` for a connection that starts with an HTTP/1 request, or whose TLS
-handshake has not selected HTTP/2. It imports aiohttp only then, because that import is slow. The server keeps
-tracking the connection through this object, for its connection limit and for its shutdown.
+handshake has not selected HTTP/2. Importing aiohttp is slow, so that waits for the first HTTP/1 data. The
+server keeps tracking the connection through this object, for its connection limit and for its shutdown.
 """
 
 import asyncio

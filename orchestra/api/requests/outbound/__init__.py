@@ -1,8 +1,9 @@
 """A master's HTTPS client for webhooks and aggregated API servers, which are addressed by URL or by Service.
 
-`resolver.py` resolves a Service to its endpoints, and `dialer.py` connects to one, directly or through a
-node's agent. `tls.py` and `http_connection.py` speak TLS and HTTP/1.1, and `pools.py` reuses the connections.
-These modules are imported at the first call, because many clusters have no such servers.
+A master is a control plane server, and an agent is a node's daemon. `resolver.py` resolves a Service to its
+endpoints, and `dialer.py` connects to one, directly or through an agent. `tls.py` and `http_connection.py`
+speak TLS and HTTP/1.1, and `pools.py` reuses the connections. These modules are imported for the first
+request, because many clusters have no such servers.
 """
 
 from collections.abc import AsyncGenerator, Awaitable, Callable
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class Outbound:
-    """Sends a master's requests to webhooks and aggregated servers, as the protocol `ExtensionTransport`.
+    """Sends a master's requests to webhooks and aggregated servers. It implements `ExtensionTransport`.
 
     pod_streams: opens tunnels to pods through the nodes' agents. They pass through the leader (the master
         that runs the controllers).

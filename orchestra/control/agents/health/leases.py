@@ -1,8 +1,9 @@
 """Renews the leases of nodes, by answering their agents' heartbeats with the message Heard.
 
-A lease here is a time-limited permission, and not a Lease object. An agent runs pods that must never run
-twice, such as those of StatefulSets, only while it holds a lease. Only the leading master renews leases. It
-may have lost the leadership without noticing, so it first confirms with the store that it still leads.
+A lease here is a time-limited permission, and not a Lease object. An agent (the node daemon) runs pods that
+must never run twice, such as those of StatefulSets, only while it holds a lease. Only the leading master
+(control plane server) renews leases. It may have lost the leadership without noticing, so it first confirms
+with the store that it still leads.
 """
 
 import asyncio

@@ -280,8 +280,10 @@ class PodReportWriter:
             return
         if found is not None and (report.finished or mirrored_hash(found) != mirrored_hash(wanted)):
             if report.finished and mirrored_hash(found) != mirrored_hash(wanted):
+                # The mirror shows another version of the static pod than the one that has finished.
                 return
-            # An agent that starts with another manifest also reports the old mirror as finished.
+            # The mirror may be gone already. An agent that has no static pod for a mirror also sends a
+            # `finished` report with the mirror's own uid, for which `_write` removes it.
             with contextlib.suppress(NotFound):
                 await self._remove(report.namespace, report.name, found.metadata.uid)
             found = None

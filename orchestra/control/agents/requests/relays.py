@@ -1,10 +1,10 @@
 """Connects API clients to agents through the leading master, for logs, exec and port forwarding.
 
-Masters never connect to agents, which may be behind NAT. So the handler of the client's request (the
-*caller*) opens a *relay*, and sends the relay's id to the agent in its *session*, the gRPC stream that each
-agent keeps open to the leading master. The agent *dials back*: it makes a new gRPC call with that id. Then
-each side reads the other's encoded messages. Nothing is buffered, so a side that does not read slows the
-other down.
+Masters (control plane servers) never connect to agents (node daemons), which may be behind NAT. So the
+handler of the client's request (the *caller*) opens a *relay*, and sends the relay's id to the agent in its
+*session*, the gRPC stream that each agent keeps open to the leading master. The agent *dials back*: it makes
+a new gRPC call with that id. Then each side reads the other's encoded messages. Nothing is buffered, so a
+side that does not read slows the other down.
 """
 
 import asyncio
@@ -22,8 +22,9 @@ DIAL_SECONDS: Final = 5.0
 RELAYS_MAX: Final = 1024
 # The separate limit for the masters' own connections to webhooks and aggregated API servers.
 MASTERS_RELAYS_MAX: Final = 4096
-# The first byte of an agent's last message: the protobuf tag of StreamOutput.end and LogChunk.end. The 2 is
-# the wire type of a sub-message.
+# The first byte of an agent's last message: the protobuf tag of its field `end`. That field has the same
+# number in both message types that agents send, StreamOutput and LogChunk. The 2 is the wire type of a
+# sub-message.
 _END: Final = bytes([streams.StreamOutput.END_FIELD_NUMBER << 3 | 2])
 
 
@@ -85,7 +86,7 @@ class StreamRelay:
                 async for message in self._inputs:
                     yield message
             except CallError:
-                # The caller's call has ended. Other code tells the agent so, with the message CloseStream.
+                # The client's call has ended. `pod_streams.py` tells the agent, with the message CloseStream.
                 pass
         await asyncio.Event().wait()
 

@@ -4,8 +4,9 @@ The garbage collector, the namespace controller and the autoscalers use it to li
 such objects. Their schemas are unknown here, so only their metadata and their scale subresource are parsed.
 Each request has the headers AS_AGGREGATOR, which name the user system:kube-aggregator, as in Kubernetes.
 
-`ExtensionClient` is the master's HTTPS client for such servers, and an `ExtensionServer` is the address of
-one. `send` returns a whole response of at most `limit` bytes, and `lines` yields a response line by line.
+`ExtensionClient` is the control plane's HTTPS client for such servers. Its `send` returns a whole response of
+at most `limit` bytes, and its `lines` yields a response line by line. An `ExtensionServer` is the address of
+one server.
 """
 
 import asyncio
@@ -37,7 +38,8 @@ from orchestra.store.objects.extension_client import (
 # The timeouts of a discovery request, and of any other request except a watch.
 _DISCOVERY_TIMEOUT_SECONDS: Final = 5.0
 _CALL_TIMEOUT_SECONDS: Final = 10.0
-# After a timeout, calls to that server fail at once for this long, so that they delay no controller.
+# After a request has timed out, further requests to that server fail at once for this long, so that they
+# delay no controller. Discovery requests and watches neither cause this nor are affected by it.
 _FAIL_FAST_SECONDS: Final = 30.0
 # The limit on the number of objects of one kind, since the garbage collector keeps their metadata in memory.
 OBJECTS_MAX: Final = 100_000

@@ -9,9 +9,10 @@ content is to prune it and set its defaults by the version's schema. `schemaHash
 was settled, or is 0. A client's write through the REST or gRPC API is "strict": it gets exactly Kubernetes'
 checks. The writes of Orchestra's own controllers are not strict, and skip some of them.
 
-The base classes supply `obj` (the object to store), `old` (the object before an update), and `removes`
-(whether the write deletes the object, because it drops the last finalizer). After the mutating admission,
-`prepare` turns `obj` into its final form, and returns False if the write would change nothing.
+The base classes supply `obj` (the object to store), `old` (the object before an update), `is_large` (whether
+one of the two is so large that it is processed in a thread), and `removes` (whether the write deletes the
+object, because it drops the last finalizer). After the mutating admission, `prepare` turns `obj` into its
+final form, and returns False if the write would change nothing.
 """
 
 from collections.abc import Callable
@@ -137,10 +138,12 @@ class _CustomWrite(WriteRequest[CustomObject]):
         [obj] = await self.converter.converted([obj], storage)
         # `is_slow_to_load` means that the version has a large schema that is not compiled yet.
         is_long = estimate_work_bytes(obj.content) > OFFLOAD_THRESHOLD_BYTES or storage.is_slow_to_load
+        # `read` returns a settled copy, or `obj` itself if its `schemaHash` shows that it is settled already.
         as_read: CustomObject = await run_in_thread_if_long(
             is_long and not obj.schemaHash, lambda: storage.read(obj)
         )
-        # Defaults that the write has not set, such as those of a new object's status, are not stored.
+        # Defaults that the write has not set, such as those of a new object's status, are not stored. If
+        # there are none, `as_read` is stored, because its `schemaHash` saves later reads from settling it.
         self.obj = as_read if as_read.content == obj.content else obj
         return as_read
 
@@ -166,7 +169,8 @@ class CustomCreate(_CustomWrite, CreateWrite[CustomObject]):
         # A webhook may have changed the object.
         self.set_defaults()
         if self.form.has_status:
-            # With a status subresource, a create cannot set the status.
+            # With a status subresource, a create cannot set the status. `with_status_of` gives the first
+            # content the status of the second, so this removes it.
             self.obj.content = rules.with_status_of(self.obj.content, b"")
         return CreateWrite.prepare(self, now_ns)
 
@@ -181,7 +185,7 @@ class CustomUpdate(_CustomWrite, UpdateWrite[CustomObject]):
     stored: CustomObject
 
     # Whether `old` is the stored object itself, without conversion. That is so for a controller's write,
-    # which names no version and usually changes only metadata.
+    # which names no version and usually changes only metadata. `form` is then the stored object's version.
     is_unconverted = False
 
     @property

@@ -30,15 +30,19 @@ class FrontListener:
 
 @dataclass(frozen=True)
 class DesiredConfig:
-    """Everything that HAProxy should serve. Never mutate a value, because comparisons try identity first."""
+    """Everything that HAProxy should serve.
 
-    # By Front.name. Hosts of other fronts are not served.
+    Replace a value in these mappings instead of mutating it. A new configuration is compared with the
+    previous one, so a change to an object that both contain would go unnoticed.
+    """
+
+    # By Front.name. A host whose front is not in this mapping is not served.
     listeners: Mapping[str, FrontListener] = field(default_factory=dict)
     hosts: Mapping[HostKey, routes.Host] = field(default_factory=dict)
     # The TLS certificates as PEM, by the `name` of the Certificate message in `routes_v1.proto`.
     certificates: Mapping[str, bytes] = field(default_factory=dict)
-    # The endpoints that may get new requests. A missing port has none. For an ExternalName Service, the
-    # address is a DNS name.
+    # The endpoints that may get new requests. A Service port without an entry has none. For an ExternalName
+    # Service, the address is a DNS name.
     endpoints: Mapping[ServicePort, frozenset[Address]] = field(default_factory=dict)
     # The addresses from which the proxy connects to endpoints, at most one of each IP family.
     sources: tuple[str, ...] = ()

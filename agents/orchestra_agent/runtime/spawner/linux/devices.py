@@ -1,4 +1,4 @@
-"""Populates a container's /dev: the standard devices such as /dev/null, the usual links, and node devices.
+"""Populates a container's /dev: standard devices such as /dev/null, the usual links, and the node's devices.
 
 A `root` is the directory at which the container's root file system is being assembled, before pivot_root.
 """
@@ -78,9 +78,10 @@ def node_devices() -> list[str]:
 
 
 def copy_node_devices(root: str, folder: str = "/dev") -> None:
-    """Adds every other device that the node has now to the /dev below `root`. Raises: OSError.
+    """Adds the node's present devices that the /dev below `root` lacks. Raises: OSError.
 
-    The device files are copies, so that a change of their owners or modes stays in the container.
+    They are created as new device files, so that a change of their owners or modes stays in the container.
+    Where that is not permitted, they are bind-mounted.
     """
     for entry in os.scandir(folder):
         target = root + entry.path

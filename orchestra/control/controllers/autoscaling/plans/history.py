@@ -59,7 +59,7 @@ class AutoscalerHistory:
     serving: Mapping[str, int] = field(default_factory=dict)
     # For each pod that has recently stopped serving: (since when, until when) it served.
     past_serving_periods: tuple[tuple[int, int], ...] = ()
-    # Since when some metric has been waiting for measurements, or None if none is waiting.
+    # Since when at least one of the autoscaler's metrics has had no measurements, or None if all have some.
     waiting_since_ns: int | None = None
 
     def with_serving(self, uids: Iterable[str], now_ns: int) -> "AutoscalerHistory":
@@ -85,7 +85,7 @@ class AutoscalerHistory:
     ) -> "AutoscalerHistory":
         """Returns the history with a recommendation added.
 
-        `wanted` is the recommendation, and `allowed` the part of it that the scale-up limit permits.
+        `wanted` is the recommendation. `allowed` is `wanted` capped by the limits on scaling up.
         `sustained` is the replicas that the load needs if pods with brief measurements count as idle.
         `may_be_low` means that the measurements may show less than the lasting load.
         """

@@ -8,8 +8,8 @@ A VolumeObserved is the current state of one volume: `node` has its data, and `c
 PersistentVolumeClaim. `copies()` returns the record, kept in an annotation, of its snapshots and operations.
 In that, `task` is the running task, and `ended` is the outcome of the last one.
 
-A volume's `group` is all volumes that share pods with it. When it is moved, the others join with a task of
-the same id, and all pass through the stages together:
+A volume's `group.others` are the other volumes that share pods with it. When it is moved, they join with a
+task of the same id, and all pass through the stages together:
 
 - No volume stops the pods before all have been copied once while the pods still ran.
 - No volume switches to the new node before all have copied their final changes.
@@ -40,7 +40,7 @@ def _move_of(observed: VolumeObserved, node: str) -> Task | None:
 
 
 def task_to_join(observed: VolumeObserved) -> Task | None:
-    """Returns a new task for a volume that has none, if another volume of its group is being moved."""
+    """Returns a new task if another volume of the group is being moved. `observed` must have no task."""
     ended = observed.copies().ended
     for other in observed.group.others:
         task = other.copies().task
@@ -67,6 +67,7 @@ def why_others_failed(observed: VolumeObserved, task: Task) -> str:
     for other in followers(observed, task):
         ended = other.copies().ended
         if ended and ended.id == task.id and ended.failed:
+            # The message is "TITLE has failed: REASON", of which this takes the reason.
             return f"its pods also need {other.claim}: {ended.message.partition(' has failed: ')[2]}"
     return ""
 
