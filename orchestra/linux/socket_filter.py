@@ -1,6 +1,6 @@
-"""Attaches classic BPF filters to sockets, so that the kernel drops unwanted packets without a wake-up.
+"""Attaches classic BPF filters to sockets, so that unwanted packets do not wake the reading process.
 
-The raw, packet and netlink sockets of agents and masters use such filters.
+The node daemon and the control plane server use such filters on their raw, packet and netlink sockets.
 
 Source: the kernel's Documentation/networking/filter.rst.
 """

@@ -1,8 +1,8 @@
 """Assigns the address of `--virtual-ip` to one ready master, so that a kubeconfig survives a master's loss.
 
 A master is a control plane server. The masters that have the flag elect a holder through the cluster's
-etcd-like store: a key with a lease names it. Renewing a lease writes nothing. The holder need not be the
-leader (the master that runs the controllers), so the address stays where it is when the leader changes.
+etcd-like store: a key with a lease names it. Renewing a lease is not a write to the store. The holder need
+not be the leader (the master that runs the controllers), so the address stays put when the leader changes.
 
 No two machines have the address at once. After each renewal of the lease, the holder gives the address a
 lifetime in the kernel that ends before the lease can expire. So the kernel has removed the address from a
@@ -166,7 +166,8 @@ class VirtualIp:
                 await asyncio.to_thread(_close_connections, self._address.ip)
             finally:
                 self._address.remove()
-            # Only now may another master take over. Without a majority, the lease expires instead.
+            # Revoking the lease lets another master take over, so it must follow the removal of the address.
+            # If the store is unavailable, the lease expires instead.
             with contextlib.suppress(StoreUnavailable, LeaseNotFound, TimeoutError):
                 async with asyncio.timeout(_REVOKE_SECONDS):
                     await self._store.lease_revoke(ownership.lease)

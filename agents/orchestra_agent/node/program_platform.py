@@ -1,8 +1,8 @@
 """Detects the architecture of the node's installed programs, its Python version and its C library.
 
-The command `orchestra push`, which builds and uploads images, can build one without a base image, whose
-containers use the node's own interpreter and libraries. Such an image has to match these properties, which a
-`NodeTarget` holds. They become labels of the Node, and select an image from a multi-platform index.
+The command `orchestra push` builds and uploads images. An image that it builds without a base image runs on
+the node's own interpreter and libraries, so it has to match these three properties, which a `NodeTarget`
+holds. They become labels of the Node, and select an image from a multi-platform index.
 """
 
 import os
@@ -18,10 +18,11 @@ _VERSION_TIMEOUT_S = 10
 
 
 def platform_of_programs(machine: str, bits: int) -> Platform:
-    """Returns the platform of the installed programs. `machine` is from uname(2); `bits` is theirs, 32 or 64.
+    """Returns the platform of the installed programs.
 
-    It may differ from the kernel's: the 32-bit Raspberry Pi OS runs on a 64-bit kernel, and has no C library
-    for 64-bit programs.
+    `machine` is from uname(2), and `bits` is the size of the programs' pointers, 32 or 64. The result may
+    differ from the kernel's platform: the 32-bit Raspberry Pi OS runs on a 64-bit kernel, and has no C
+    library for 64-bit programs.
     """
     kernel = platform_of(machine)
     if arm := re.match(r"armv(\d)", machine):

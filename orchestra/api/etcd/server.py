@@ -41,7 +41,10 @@ Handlers = Mapping[str, UnaryHandler | StreamHandler]
 
 
 class EtcdServer:
-    """Serves KV, Watch, Lease, Cluster, Maintenance, Auth, Lock, Election and health on one port."""
+    """Serves etcd's KV, Watch, Lease, Cluster, Maintenance, Auth, Lock and Election services on one port.
+
+    `RpcServer` itself adds gRPC's standard health and reflection services.
+    """
 
     def __init__(
         self,
@@ -64,14 +67,14 @@ class EtcdServer:
         headers = HeaderFactory(backend)
         self._methods = MethodFactory(backend)
         self._leader_watch_task: asyncio.Task[None] | None = None
-        # `requests.py` enforces etcd's size limits for requests. Responses have no limit (-1).
+        # `requests.py` in this package enforces etcd's size limits for requests. Responses have none (-1).
         self._server = RpcServer(
             keepalive=keepalive,
             response_bytes_max=-1,
             # Authenticates and authorizes each call. RULES has the access rule of each method, and `refuse`
             # ends a denied call with the status that etcd's clients expect.
             guard=PortGuard(gate, RULES, refuse) if gate else None,
-            # Rejects a request that contains too many protobuf values before parsing it.
+            # Before parsing a request, rejects it if it has too many fields and list elements at any depth.
             limit=partial(with_value_limit, values_max=ETCD_VALUES_MAX, refusal=TOO_MANY_OPS),
         )
         # `ObjectWrites` passes a write below /registry/ through the Kubernetes API's validation and

@@ -34,7 +34,10 @@ _DRAIN_SECONDS: Final = 1.0
 
 
 def parse_selectors(kind: Kind, labels: str, fields: str) -> tuple[Selector | None, FieldSelector | None]:
-    """Parses the selectors of a request. The store checks the fields of a custom kind. Raises: BadRequest."""
+    """Parses the selectors of a request. Raises: BadRequest.
+
+    For a custom kind, the names in the field selector are not checked here, but later by the ObjectStore.
+    """
     label_selector = parse_label_selector(labels) if labels else None
     if not fields:
         return label_selector, None
@@ -129,7 +132,8 @@ async def _items_that_fit(items: Sequence[bytes], bytes_max: int) -> list[bytes]
             break
         fitting.append(item)
         if not len(fitting) % 64:
-            # Let other tasks run if long responses have used up their share of this event loop iteration.
+            # All tasks that build long responses share a time budget for each iteration of the event loop. If
+            # it is spent, this waits for a later iteration.
             await yield_if_due(for_response=True)
     return fitting
 
@@ -146,7 +150,10 @@ async def redact_unless_readable(kind: Kind[ObjectT], obj: ObjectT) -> ObjectT:
 
 
 async def redact_deleted_secret(kind: Kind[ObjectT], obj: ObjectT) -> ObjectT:
-    """Returns a deleted object for the response. The permission to delete must not reveal a Secret's data."""
+    """Returns the object for the response to its deletion: unchanged, unless it is a Secret.
+
+    The permission to delete must not reveal a Secret's data, so a Secret goes to `redact_unless_readable`.
+    """
     return await redact_unless_readable(kind, obj) if kind is SECRET else obj
 
 
@@ -159,7 +166,10 @@ class Watches:
         self.count = 0
 
     async def check_start(self, kind: Kind, namespace: str, revision: int) -> None:
-        """Raises Expired if the caller may not see the changes after a revision. 0 means the newest."""
+        """Raises Expired if the caller may not see the changes after `revision`.
+
+        With 0, the watch starts at the newest revision, which needs no check.
+        """
         if revision:
             await check_revision_readable(self._objects, "watch", kind, namespace, revision + 1)
 
@@ -178,7 +188,8 @@ class Watches:
             )
         watch = self._objects.watch(kind, namespace, **selection)
         kinds = self._objects.kinds
-        # The parsed CustomResourceDefinition, or None for a built-in kind. A change replaces this object.
+        # The parsed CustomResourceDefinition, or None for a built-in kind. Once that definition has changed,
+        # `kinds.definition` returns a different object.
         defined = kinds.definition(kind)
 
         def end_if_changed(changed: Kind) -> None:

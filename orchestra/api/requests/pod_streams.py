@@ -7,11 +7,12 @@ forwards the whole request to the leader.
 
 A request with the field `use` connects to nothing. It keeps a Service from being scaled to zero while it is
 open, and `hub.service_use` tells the scale-to-zero controller so. A request with `node_log` reads a node's
-log folder. A `port` request connects to a pod, or with `port.node` to a node's own address. With
-`for_master`, it is a master's own connection to a webhook or an aggregated API server.
+log folder. A `port` request has the agent connect to a pod, or with `port.node` to its node's own address.
+`port.for_master` marks a tunnel that a master opens for itself, to a webhook or an aggregated API server.
 
 `Unavailable.not_done` means that the request had no effect, so that the caller may safely retry it. It is set
-if a node is Ready and lacks a session only because the leader is changing (`is_awaiting_new_leader`).
+if a node is Ready and lacks a session only because the leader is changing (`is_awaiting_new_leader`). For a
+master's own tunnel, it is also set if the agent is connected or is expected to reconnect within moments.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
@@ -133,8 +134,9 @@ class PodStreams:
                 description = complete_stream_request(request, pod)
                 node = pod.spec.nodeName
                 session = session_of_pod(hub, pod)
-                # An open stream keeps the pod from being scaled to zero. A master's own connection does not,
-                # because it stays open while idle. The master sends a `use` request for each call instead.
+                # An open stream keeps the pod's workload from being scaled to zero. A master's own tunnel
+                # does not, because it stays open while idle. Instead, the master holds a `use` request open
+                # during each request that it sends through the tunnel.
                 if not for_master:
                     keeping_awake = hub.service_use.using_pod(pod)
             with keeping_awake:

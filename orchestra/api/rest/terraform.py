@@ -53,7 +53,7 @@ ADDED_ANNOTATIONS: Final = {
 
 
 def hidden_annotations(user_agent: str, kind_name: str) -> tuple[str, ...]:
-    """Returns the annotations that are hidden from a client, unless it has written them itself."""
+    """Returns the keys of the annotations that may be hidden from a client. Only Terraform has any."""
     return ADDED_ANNOTATIONS.get(kind_name, ()) if user_agent.startswith(f"{_FIELD_MANAGER}/") else ()
 
 
@@ -65,7 +65,8 @@ def without_hidden_annotations(user_agent: str, kind: Kind, encoded: bytes) -> b
     from orchestra.objects.ownership.hidden_annotations import hidden_from
 
     obj: ApiObject = kind.message.FromString(encoded)
-    # `hidden_from` leaves out the keys that the provider has written, or that a server-side apply owns.
+    # `hidden_from` returns those of `keys` that the object has, except the ones that the provider has written
+    # or that a server-side apply owns. Those stay visible.
     for key in hidden_from(_FIELD_MANAGER, keys, obj):
         del obj.metadata.annotations[key]
     filtered: bytes = obj.SerializeToString()

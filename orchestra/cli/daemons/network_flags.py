@@ -1,9 +1,9 @@
 """The flags for the cluster's address ranges and DNS domain.
 
 `orchestra master` converts them to settings. `orchestra up`, which runs a cluster on this machine, takes the
-same flags, and passes them on to the masters (control plane servers) that it starts. `options` has an
-attribute with the value of each flag. A flag's `check` validates a value that comes from a configuration file
-or an environment variable.
+same flags, and passes them on to the masters (control plane servers) that it starts. The argument `options`
+has an attribute with the value of each flag. A flag's `check` validates only a value from a configuration
+file or an environment variable. `requested_ranges` validates the final values, wherever they come from.
 """
 
 from collections.abc import Callable

@@ -22,7 +22,7 @@ def default_path(environment: Mapping[str, str]) -> str:
 
 
 def paths_with_orchestra_entries(environment: Mapping[str, str]) -> list[str]:
-    """Returns the files of KUBECONFIG, and the default file, that may have entries which Orchestra wrote."""
+    """Returns those of the files in KUBECONFIG and ~/.kube/config that may have entries from Orchestra."""
     found = []
     for path in dict.fromkeys((*_named_paths(environment), *_named_paths({}))):
         expanded = os.path.expanduser(path)

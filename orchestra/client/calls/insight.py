@@ -43,8 +43,8 @@ async def explain_url(connection: Connection, url: str, timeout: float | None) -
 async def summary(connection: Connection, namespace: str, problems: int, timeout: float | None) -> pb.Summary:
     """Implements Client.summary, which returns the dashboard's counts and problems.
 
-    `problems` limits their number, and 0 selects the server's default. The streaming method Overview sends
-    only one message here, because the request does not set `watch`.
+    `problems` is the most problems to return, and 0 selects the server's default. The streaming method
+    Overview sends only one message here, because the request does not set `watch`.
     """
     request = pb.OverviewRequest(namespace=namespace, problems=problems)
     # Tracks the call's deadline and its retries.
@@ -62,8 +62,8 @@ async def summary(connection: Connection, namespace: str, problems: int, timeout
                 raise error from None
             connection.fail_over(endpoint)
             # The next attempt goes to the next API server. `sent` is false if the request has certainly not
-            # been processed. Once one of several servers has been reached (`answered`), the retries go on
-            # for long enough that the servers can elect a new leader.
+            # been processed. If the client has several addresses, and any attempt has reached a server
+            # (`answered`), the retries go on for long enough that the servers can elect a new leader.
             if not await attempts.wait_for_retry(answered=failure.sent):
                 raise error from None
         else:

@@ -103,14 +103,16 @@ class Rebalancer:
     def _finish_last_move(self) -> bool:
         """Checks whether the last move has helped, and returns whether the next one may begin.
 
-        No move begins while the replacement is still starting, because pods might all fail on its node.
+        No move begins while the replacement is still starting. Its node may be unable to run pods, and
+        further moves would send more pods there.
         """
         now_ns = self._now_ns()
         self._cooldown_until_ns = {uid: ns for uid, ns in self._cooldown_until_ns.items() if ns > now_ns}
         if self._last_move is not None:
             move, began_ns = self._last_move
             workload = self._workload(move)
-            # A workload is settled when all its replicas are ready and no other pod is left.
+            # A workload is settled when it has exactly the desired number of pods, and all are ready. Pods
+            # that are being deleted count toward that number, and finished ones do not.
             if workload and not workload.is_settled and now_ns - began_ns < _COOLDOWN_NS:
                 return False
             # A move has helped if the replacement is ready on one of the nodes that the plan expected.
@@ -152,8 +154,8 @@ class Rebalancer:
         # The cluster may have changed while the plan was made, so the workload is checked again.
         workload = self._workload(move)
         metadata = move.pod.metadata
-        # A workload can spare a pod if it has several replicas, all ready, and no other pod. Nothing is moved
-        # while a node is being rebooted, because the reboot moves pods too.
+        # A workload can spare a pod if it has exactly the desired number of pods, at least two, all ready.
+        # Nothing is moved while a node is being rebooted, because the reboot moves pods too.
         if workload is None or not workload.can_spare_one or rebooting_node(self._nodes.list()):
             return
         options = meta.DeleteOptions(preconditions=meta.Preconditions(uid=metadata.uid))

@@ -20,7 +20,7 @@ class RolePort(NamedTuple):
     protocol: str
     number: int
     role: str
-    # What the port is for, in words that fit the message "..., which USE needs".
+    # What the port is for, such as "the master's API". Messages put it between "which" and "needs".
     use: str
 
     def __str__(self) -> str:
@@ -37,7 +37,7 @@ WEB_PORTS: Final = (
 
 @dataclass(frozen=True)
 class MachinePurpose:
-    """The roles that a machine is meant to have, and their flags."""
+    """The roles that a machine is meant to have, and the command-line flags of each role's daemon."""
 
     roles: frozenset[str] = frozenset((MASTER, AGENT))
     # The roles that are installed already. It is not a problem if their ports are in use.

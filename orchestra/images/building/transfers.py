@@ -127,7 +127,7 @@ async def find(
         return path
 
     top = Descriptor(root.parsed.media_type, root.digest, len(root.data))
-    # `load_tree` follows the references from `top`, and leaves out the images for which `manifest` is None.
+    # `load_tree` follows the references from `top`. It leaves out an image if `manifest` returns None for it.
     if (image := await load_tree(top, manifest, lambda blob: partial(download, blob))) is None:
         raise BuildError(f"the index of {repository} lists no image")
     return image

@@ -37,6 +37,7 @@ class ImageSource(NamedTuple):
 
     host: str
     repository: str
+    # The URLs to try, with their settings. There is one, but a registry on loopback has https and http.
     endpoints: list[RegistryEndpoint]
 
 
@@ -71,7 +72,9 @@ class Registries:
                     self._configs[_host(host)] = _config(entry)
 
     def places(self, reference: Reference) -> Iterator[ImageSource]:
-        """Yields the sources to try for a reference with a host: the mirrors, and then the registry itself.
+        """Yields the sources to try for an image: the mirrors, and then the registry itself.
+
+        `reference` is the parsed name of the image, and must include the registry's host.
 
         Raises: FormatError.
         """
@@ -135,7 +138,8 @@ def _section(value: object, *known: str) -> Mapping[str, Any]:
         raise FormatError(f"expected a map with {', '.join(known)}")
     for key in value:
         if key not in known:
-            # YAML reads `{password:x}` as one key, so the message leaves out what follows a colon.
+            # YAML reads `{password:x}` as one key. So that the message cannot reveal a password, it leaves
+            # out what follows a colon.
             raise FormatError(f"unknown field {str(key).partition(':')[0]!r}; known are {', '.join(known)}")
     return value
 

@@ -6,8 +6,8 @@ cluster's built-in registry, and the data of volumes. A child process (`job.py`)
 restores it as a test (the trial restore), and deletes old backups. Results are reported as Events and
 metrics.
 
-A "series" is the set of backups of one cluster. Its random name is part of each file name. `BackupProgress`
-is the stored record of the series and of its last good backup, whose time is `taken`.
+A "series" is the set of backups of one cluster. It has a random name, which is part of each backup's file
+name. `BackupProgress` is the stored record of the series and of its last good backup, whose time is `taken`.
 """
 
 import asyncio
@@ -77,7 +77,10 @@ class ScheduledBackups:
         self._progress: BackupProgress | None = None
 
     async def run(self, recorder: Recorder, items: BackupItems | None = None) -> None:
-        """Takes backups as they become due, until it is cancelled at the end of the term."""
+        """Takes backups as they become due, until it is cancelled at the end of the term.
+
+        `items` supplies the images and the data of volumes. Without it, a backup has only the snapshot.
+        """
         self._items = items
         guards = (await self._member.election.won()).guards
         keys = self._keys
@@ -111,7 +114,7 @@ class ScheduledBackups:
         async with asyncio.timeout(self._timeout_hours * 3600):
             outcome = await self._attempt(before.series, due)
         backup = outcome.backup
-        # The version changes with the cluster's keys, which the user then has to save again.
+        # The keyring's version changes with the cluster's keys, which the user then has to save again.
         version = self._keys.keyring.version
         after = replace(before, taken=backup.taken, size=backup.size, keyring_version=version)
         await save_progress(store, after, guards)
@@ -155,7 +158,7 @@ class ScheduledBackups:
                 await in_thread(_append, file, part, size)
             await self._append_items(file, size)
             size = file.stat().st_size
-            # The trial restore reads the key file, which must not be older than the backup.
+            # The trial restore reads the keyring from this master's key file, so bring that file up to date.
             await self._keys.save()
             backup = plan.Backup(taken, series, size)
             # By `due`, the job recognizes a backup that an interrupted attempt has already stored. `location`
@@ -164,7 +167,7 @@ class ScheduledBackups:
                 BackupJob(file, backup, due, settings.location, settings.keep, self._key_file)
             )
         finally:
-            # The next attempt reports what cannot be removed.
+            # If something cannot be removed, the next attempt fails in `_make_empty` and reports the error.
             await asyncio.to_thread(shutil.rmtree, self._scratch, ignore_errors=True)
 
     async def _append_items(self, file: Path, store_bytes: int) -> None:

@@ -20,7 +20,7 @@ class HelloResponder:
         self.member: Member | None = None
 
     def hello(self) -> pb.HelloResponse:
-        """Returns the cluster as this member knows it. A new master returns an empty response.
+        """Returns the cluster as `member` knows it, or an empty response if a new master has no `member` yet.
 
         Raises: Unavailable while a master that has run before is opening its store. An empty response would
         wrongly confirm that the caller has never been a member.
@@ -33,12 +33,12 @@ class HelloResponder:
 
 
 def _answer(member: Member) -> pb.HelloResponse:
-    """Returns the response of an open member.
+    """Returns the response of a master whose store is open.
 
     The leader answers with the committed configuration. A member stops permanently if the leader does not
     list it, and an uncommitted removal may never take effect.
     """
-    # The Raft state machine. `node` is its own id, and `commit` its commit index.
+    # The state of the Raft algorithm. `node` is this member's id, and `commit` its commit index.
     core = member.core
     leads = core.leader == core.node
     # The problem of this member's disk, or None. It has a code such as DiskFull (`reason`), and a sentence

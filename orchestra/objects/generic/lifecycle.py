@@ -131,8 +131,8 @@ def prepare_create(obj: ObjectT, *, now_ns: int, uid: str, name_suffix: str) -> 
 def prepare_update(new: ObjectT, old: ObjectT, *, subresource: str, now_ns: int) -> ObjectT:
     """Returns the object that an update of `old` stores. It equals `old` if nothing changes.
 
-    subresource: "" for the object without its status, "status", or a subresource of the kind's strategy that
-    writes a part of the spec, such as a pod's "resize".
+    subresource: "" for the object without its status, "status", or a subresource that the kind's strategy
+    declares and that writes a part of the spec, such as a pod's "resize".
 
     Raises: Conflict when `new` has another uid or resourceVersion than `old`; NotFound when the kind has no
     such subresource.
@@ -204,7 +204,7 @@ def _part_replaced(kind: Kind, new: Any, old: Any, subresource: str) -> Any:
 
 
 def _content_replaced(kind: Kind, new: Any, old: Any, now_ns: int) -> Any:
-    """Returns a copy of `new` with the status and the server's metadata of `old`."""
+    """Returns a copy of `new` with the status of `old`, and with its metadata fields in _KEPT_BY_UPDATE."""
     updated = copy_of(new)
     yield_to_loop_thread()
     metadata = updated.metadata
@@ -230,6 +230,8 @@ def _content_replaced(kind: Kind, new: Any, old: Any, now_ns: int) -> Any:
         # The only differences are defaults that were introduced after the object was stored.
         updated.spec.CopyFrom(old.spec)
     yield_to_loop_thread()
+    # With `is_new_generation`, a kind counts some changes of metadata too, such as a Deployment's
+    # annotations.
     if _has_generation(kind) and (
         _content_differs(kind, updated, old) or strategy.is_new_generation(updated, old)
     ):
@@ -239,7 +241,7 @@ def _content_replaced(kind: Kind, new: Any, old: Any, now_ns: int) -> Any:
 
 
 def _has_generation(kind: Kind) -> bool:
-    """Whether the kind uses metadata.generation. Unless its strategy says so, that depends on the spec."""
+    """Whether the kind uses metadata.generation. Kinds with a spec do, unless the strategy overrides that."""
     declared = strategy_of(kind).has_generation
     return has_spec(kind) if declared is None else declared
 

@@ -49,7 +49,7 @@ def compiled_rules(
 ) -> tuple[CompiledValidationRule, ...]:
     """Returns the compiled rules of a node, or no rules if it has no `self_type`.
 
-    is_root: the node is the schema of a whole object, so `self` also has apiVersion, kind and metadata.
+    is_root: the node is the custom object's root schema, so `self` also has apiVersion, kind and metadata.
     """
     cache: dict[bool, tuple[CompiledValidationRule, ...]] = node.compiled_rules or {}
     if is_root not in cache:
@@ -121,7 +121,8 @@ def _expand_node(schema: Mapping[str, Any]) -> Mapping[str, Any]:
     texts = [value for value in node.constraints.enum if isinstance(value, str)]
     return {
         **vars(node.constraints),
-        # The cost estimate only needs the longest value, and would search for it at every use.
+        # CEL's cost estimate only needs the longest string in `enum`, as the maximum size of the value. Given
+        # the whole list, it would search for that string at every use.
         "enum": [max(texts, key=lambda text: len(text.encode(errors="replace")))] if texts else [],
         "type": node.type,
         "nullable": node.nullable,

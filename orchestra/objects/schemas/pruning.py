@@ -1,8 +1,10 @@
-"""Prunes a custom object: removes the fields that its schema does not declare, and disallowed nulls.
+"""Prunes a custom object: removes the fields that its schema does not declare.
 
-It also normalizes numbers as Kubernetes stores them (1.0 becomes 1), and reports each unknown field with a
-suggestion. `CustomSchema.prune` calls it. A `node` is the compiled schema of a value. A `link` is the value's
-path as a linked list: the pair of its parent's link and its key or index, or None for the root.
+A field whose value is null is removed too, unless its schema is `nullable` or has a default.
+
+Pruning also normalizes numbers as Kubernetes stores them (1.0 becomes 1), and reports each unknown field with
+a suggestion. `CustomSchema.prune` calls it. A `node` is the compiled schema of a value. A `link` is the
+value's path as a linked list: the pair of its parent's link and its key or index, or None for the root.
 """
 
 from typing import Any, Final
@@ -14,9 +16,10 @@ from orchestra.objects.schemas.nodes import SchemaNode
 from orchestra.objects.schemas.paths import PathLink, path_steps
 from orchestra.objects.schemas.values import normalize_number
 
-# The most property names that are searched for suggestions in one object. Later unknown fields get none.
+# The most property names that are searched for suggestions in one whole custom object. Once this many have
+# been searched, further unknown fields are reported without a suggestion.
 _COMPARED_MAX: Final = 2_000
-# The schema of a value for which the definition has none. All fields inside such a value are unknown.
+# Stands in where the CustomResourceDefinition has no schema for a value. All fields inside it are unknown.
 _EMPTY_SCHEMA: Final = SchemaNode()
 
 

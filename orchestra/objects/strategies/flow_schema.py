@@ -4,10 +4,11 @@ A FlowSchema assigns API requests to a priority level (API Priority and Fairness
 `strategy.py` documents each attribute and hook of a strategy.
 
 `errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
-Syntax checks return an error message, or None if the text is valid. `check_wildcard_list` rejects a list that
-is empty or that has `*` beside other items, and returns whether the list has specific items to validate.
-`check_supported` and `check_not_empty` return whether the value has passed. `with_paths` yields each item of
-a list together with its field path.
+The functions that are passed to `errors.check` and `errors.check_required`, such as `names.dns_label`, return
+an error message, or None if the text is valid. `check_wildcard_list` rejects a list that is empty or that has
+`*` beside other items, and returns whether the list has specific items to validate. `check_supported` and
+`check_not_empty` return whether the value has passed. `with_paths` yields each item of a list together with
+its field path.
 """
 
 from collections.abc import Sequence

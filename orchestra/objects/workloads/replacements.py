@@ -57,7 +57,7 @@ def _is_controlled_by(pod: core.Pod, workload: ApiObject) -> bool:
 class Workload:
     """A snapshot of a workload that has replicas, such as a ReplicaSet, and of its pods.
 
-    `pods` may include the pods of other controllers, which are ignored.
+    The argument `pods` may include the pods of other controllers, which are ignored.
     """
 
     def __init__(self, owner: "ScalableObject", pods: Iterable[core.Pod]) -> None:
@@ -83,7 +83,7 @@ class Workload:
 
     @property
     def is_settled(self) -> bool:
-        """Whether all replicas are ready, and no other pod is left."""
+        """Whether `self.pods` has exactly the desired number of pods, all ready and none being deleted."""
         return len(self.ready) == len(self.pods) == self.replicas
 
     @property
@@ -92,11 +92,17 @@ class Workload:
         return self.is_settled and self.replicas > 1
 
     def has_fewer_ready_pods(self, ready_before: int) -> bool:
-        """Whether fewer pods are ready than before the eviction, or than the workload now wants if less."""
+        """Whether the workload has yet to regain the `ready_before` ready pods it had before an eviction.
+
+        If it now wants fewer replicas than that, it only has to reach that lower number.
+        """
         return len(self.ready) < min(ready_before, self.replicas)
 
     def why_not_to_evict(self, pod: core.Pod) -> str:
-        """Returns why the pod should not be evicted yet, or "" if waiting would not help."""
+        """Returns why the pod should not be evicted yet, or "" if there is no reason to wait.
+
+        The only reason is that it is the last ready pod, while another one is starting or yet to be created.
+        """
         if self.pending_message and [each.metadata.uid for each in self.ready] == [pod.metadata.uid]:
             return f"it is the last ready pod of {name_of(self.owner)}"
         return ""

@@ -1,12 +1,13 @@
 """Downloads and unpacks image layers for `jobs.py`, each only once even if several pulls need it.
 
 A layer is downloaded to a file, so that an interrupted download can be resumed. A thread unpacks that file
-while it grows. For images from the masters' built-in registry, other nodes (peers) are tried before the
-registry, and the compressed layer is kept afterwards so that this node can serve it too.
+while it grows. The masters (control plane servers) have a built-in registry. For its images, other nodes
+(peers) are tried first, and the compressed layer is kept afterwards so that this node can serve it too.
 
 The `layout` has the folders of the node's image store: `partial` for unfinished downloads, `layers` for
-unpacked layers, and `blobs` for the compressed layers that are kept. A layer's `key` is the name of its
-folder. A `PullSource` is the registry or mirror that a pull asks, and each peer is given by a URL.
+unpacked layers, and `blobs` for the compressed layers that are kept. A layer's `blob` describes its
+compressed archive, `download_name` is its file in `partial`, and `key` is its folder in `layers`. A
+`PullSource` is the registry or mirror that a pull asks, and each peer is given by a URL.
 """
 
 import asyncio
@@ -36,11 +37,12 @@ from orchestra_agent.node.tree_removal import remove_tree
 
 log = get_logger("agent.images")
 CONCURRENT_LAYERS_MAX: Final = 8
-# One registry gets only some of the slots, so that a slow one leaves room for the others.
+# The most layers that are fetched from one registry at once, so that a slow one leaves room for the others.
 _LAYERS_PER_REGISTRY: Final = 4
 _CHUNK_BYTES: Final = 1 << 16
 _PEERS_MAX: Final = 3
-# A peer is dropped if it takes longer than this to answer, or then falls below this average speed.
+# A download moves on to the next source if a peer takes longer than this to answer, or then falls below this
+# average speed.
 _PEER_RESPONSE_TIMEOUT_S: Final = 0.5
 _PEER_BYTES_PER_S_MIN: Final = 1 << 20
 

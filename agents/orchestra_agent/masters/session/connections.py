@@ -59,7 +59,7 @@ class MasterConnection:
     stub: "AgentsAsyncStub"
     # Closing this stack cancels `calls` and closes the connection.
     exit_stack: contextlib.AsyncExitStack = field(repr=False)
-    # The Session calls that were started on the connection.
+    # The calls of the gRPC method Session that were started on the connection. Each is one session.
     calls: list[Call] = field(default_factory=list)
     keepalive: Keepalive = AGENT_KEEPALIVE
 
@@ -151,7 +151,10 @@ class MasterDialer:
         return connection
 
     async def find_replacement_if_silent(self, connection: MasterConnection) -> None:
-        """Returns once the master is silent and another one answers. `take_next` has the new connection."""
+        """Returns once the master is silent and another one answers.
+
+        The connection to that other master is kept for `take_next` to return.
+        """
         while self._wait_until_silent is not None:
             # The agent may learn of other masters later.
             if not (others := self._masters.fallback_addresses(connection.address)):
@@ -176,7 +179,10 @@ class MasterDialer:
         await asyncio.Event().wait()
 
     def probe_all_masters(self) -> None:
-        """Makes `retry_masters` test every master now. The leader may ask for this as a session begins."""
+        """Makes `retry_masters` try now to connect to every master except the current one.
+
+        The leader may ask for this as a session begins.
+        """
         self._probe_requested.set()
 
     async def retry_masters(self, current: str, leader: str, report: Callable[[bool], None]) -> None:
@@ -249,7 +255,10 @@ class MasterDialer:
         return replacement
 
     def retire_if_replaced(self, old: MasterConnection) -> None:
-        """If there is a replacement connection, takes over `old` and keeps it open until `close_retired`."""
+        """If there is a replacement connection, takes over `old` and closes it later.
+
+        It stays open until `close_retired` is called, or for at most _RETIRED_SECONDS_MAX.
+        """
         if self._replacement is not None:
             # This records which master was lost, and which one has answered last.
             self._masters.on_switch(old.address, self._replacement.address)

@@ -38,7 +38,8 @@ class BackgroundConnection:
         # Set once the attempt to connect has succeeded or failed.
         self._connect_finished = asyncio.Event()
         self._failure: Exception | None = None
-        # The task has an empty context, so that it does not run as the caller of the first request.
+        # The task gets an empty context. Otherwise it would inherit CALLER, the context variable with the
+        # user whose API request happened to open this connection.
         self.task = asyncio.create_task(
             self._run(connector, leader_changed), name="outbound", context=contextvars.Context()
         )
@@ -102,9 +103,11 @@ class BackgroundConnection:
 
 
 async def _fail_after(leader_changed: Callable[[], Awaitable[None]]) -> None:
+    # If the store becomes unavailable during the wait, the tunnel fails as it does after a change of leader.
     with suppress(StoreUnavailable):
         await leader_changed()
-    # `not_done` tells the caller that the request has had no effect, so that it may be sent again.
+    # `not_done` makes `pools.py` connect again if the tunnel was still being opened. An HTTP request that has
+    # been sent may have reached the server, so `pools.py` sends it again only if it is safe to repeat.
     raise Unavailable("the leading master has changed", not_done=True)
 
 

@@ -1,4 +1,4 @@
-"""Notifies agents when their terminating pods are drained, so that they may stop them.
+"""Tells an agent when a terminating pod of its node is drained, so that it may stop the pod.
 
 An *agent* is the daemon on each node, like the kubelet and kube-proxy together. It has a *session* (a stream)
 with the *leader*, the control plane server that runs the controllers and this module. A session's `outbox` is
@@ -27,7 +27,7 @@ _UNCONNECTED_AGENTS: Final = ""
 
 
 class DrainNotifier:
-    """Sends the decisions of `Drains`, and enforces its deadlines with one timer, set only while a pod waits.
+    """Sends the decisions of `Drains`, and sets a timer for the earliest deadline while any pod is draining.
 
     In a large cluster the leader limits the rate at which it sends changes of Services and EndpointSlices to
     the agents. `delay_ms` returns by how much that may delay a change, and 0 in a small cluster.
@@ -49,7 +49,8 @@ class DrainNotifier:
     def start_leading(self) -> None:
         """Makes drains wait for the agents of a large cluster, which need time to find a new leader."""
         if delay_ms := self._delay_ms():
-            # Drains wait for every open session, so this placeholder delays them until the timer closes it.
+            # Drains wait for every open session. So this placeholder session delays them for `delay_ms`,
+            # until `_arrival_timer` closes it.
             self.drains.session_opened(_UNCONNECTED_AGENTS)
             self._arrival_timer = asyncio.get_running_loop().call_later(
                 delay_ms / 1000, lambda: self.notify(self.drains.session_closed(_UNCONNECTED_AGENTS))

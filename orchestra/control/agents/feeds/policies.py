@@ -1,16 +1,18 @@
 """Sends each agent the NetworkPolicies that its pods need, and holds a pod back until they have been sent.
 
 An agent is the daemon of a node. While it is connected it has a *session*, whose *outbox* queues what is yet
-to be sent to it. `dispatcher.ObjectFeed` owns this feed, and reports the changes of pods to it.
+to be sent to it. `dispatcher.ObjectFeed` owns the `PolicyFeed`, and reports the changes of pods to it.
 
-The *model* (`NodePolicyTracker`, from `objects/traffic`) works out which compiled policies and groups of
-addresses each node needs. It exists only while the cluster has policies. Changes of objects are collected,
-and applied to the model in *passes*. The model produces *updates* for agents, each with one encoded policy or
-group (its `piece`). The protobuf message that carries an update is called an `Order`.
+The *model* (`NodePolicyTracker`, from `objects/traffic`) works out which compiled policies and *groups* each
+node needs. A group is the set of IP addresses that the selectors of a rule's peer match. The model exists
+only while the cluster has policies. Changes of objects are collected, and applied to the model in *passes*.
+The model produces *updates* for agents, each with one encoded policy, group or member of a group (its
+`piece`). The protobuf message that carries an update is called an `Order`.
 
+A pod that is new on its node, or has new labels, is *held* until a pass has queued the policies for it.
 Informers of different kinds are not synchronized, so a pod may be seen before a policy that was stored
-earlier. The pod is then *held* until the informer of policies has reached the pod's revision. In a cluster
-without policies, that comparison of revisions is the only cost for each pod.
+earlier. So the pass first waits until the informer of policies has reached the pod's revision. In a cluster
+without policies, a pod is held only if that informer has not reached its revision yet.
 """
 
 import asyncio
@@ -60,7 +62,7 @@ class PolicyFeed:
         self._endpoints = informers.of(ENDPOINTS)
         self._sessions = sessions
         self._release = release
-        # Besides others, the owner of this feed waits for these informers when it needs current data.
+        # `ObjectFeed.wait_current` waits until these informers, among others, have reached a given revision.
         self.informers = (self._policies, self._namespaces, self._endpoints)
         # The model. It is None while the cluster has no policies.
         self._model: NodePolicyTracker | None = None
@@ -306,5 +308,5 @@ class PolicyFeed:
             sent = agent.Order(object=agent.OrderedObject(policy=update.piece), removed=update.removed)
             entry = agent.Orders(orders=[sent]).SerializeToString()
             for session in sessions:
-                # The update replaces a queued one that has the same key.
+                # `key` identifies the policy, group or member. The update replaces a queued one for the same.
                 session.outbox.push_ahead(update.key, entry)

@@ -34,7 +34,8 @@ from orchestra.store.objects.extension_client import aggregated_server, routine_
 log = get_logger("controllers.aggregation")
 
 # This annotation of an APIService lists the namespaced resources of its server. Because it is stored, even a
-# new leading master knows whether the deletion of a namespace has to wait for a server that is down.
+# new leading master knows whether the deletion of a namespace has to wait for a server that is down. It is
+# absent if the server has no namespaced resources, or has never answered a check.
 NAMESPACED_RESOURCES_ANNOTATION: Final = "orchestra.dev/namespaced-resources"
 # The most kinds of one server that are watched, since each watch takes a connection. Objects of further kinds
 # are not garbage collected, but they are still deleted with their namespace.
@@ -193,7 +194,8 @@ class AggregatedApis:
             await self.client.delete(kind, namespace, "", meta.DeleteOptions(propagationPolicy="Background"))
         else:
             for obj in found:
-                # The options require the object's uid. It is no error if the object is gone or was replaced.
+                # The delete has the object's uid as a precondition. It is no error if the object is gone, or
+                # if a new one has taken its name.
                 await unless_gone(self.client.delete(kind, namespace, obj.metadata.name, delete_options(obj)))
         remaining, _ = await self.client.list(kind, namespace)
         return remaining

@@ -77,7 +77,7 @@ class CronJobsReconciler:
         await self._write_status(cron, owned)
         self._report_unexpected(cron, owned)
         plan = cron_jobs.plan(cron, owned, self._clock.wall_ns() // NS_PER_SECOND)
-        # The timer is set before the writes, so that the next run is on time even if creating this Job fails.
+        # The timer is set before the writes, so that the next Job starts on time even if these writes fail.
         # It fires at least once a minute, because the wall clock may be adjusted.
         wait_ns = requeue_at_unix_time(plan.next_time, self._clock.wall_ns()).requeue_after_ns
         if wait_ns is not None:
@@ -145,7 +145,8 @@ class CronJobsReconciler:
             live.status.lastScheduleTime.seconds = scheduled_time
             live.status.active.extend(cron_jobs.status_of(live, [job]).active)
 
-        # The status records the Job at once, because a user may delete it before the next reconcile.
+        # The status records the Job at once. Otherwise, if a user deleted the Job before the next reconcile,
+        # it would be created again for the same scheduled time.
         await unless_gone(self._writes.mutate(key, cron, record_job, subresource="status"))
 
     async def _write_status(self, cron: batch.CronJob, owned: Sequence[batch.Job]) -> None:

@@ -9,9 +9,9 @@ reported.
   (on a node), `waiting` (for a node) or `outdated` (of an old revision).
 - The "model" is a simulated copy of the cluster, and a "trial" is a block whose changes to it are undone.
 - The "stuck" pod is the first that gets no node.
-- A `ProposedChange` has a text for the user, an impact, the arguments of a command that makes it (if any),
-  and a function that simulates it. That function is `edit` for the pods' spec, `edit_cluster` for the model,
-  or `edit_subject` for the workload's replicas or rollout strategy.
+- A `ProposedChange` has a text for the user, an impact (a number for how disruptive it is), the arguments of
+  a command that makes it (if any), and a function that simulates it. That function is `edit` for the pods'
+  spec, `edit_cluster` for the model, or `edit_subject` for the workload's replicas or rollout strategy.
 - An "amount" is a resource quantity as an integer: millicores for CPU, otherwise bytes or a count.
 - `Usages` has the measured resource usage of running pods, by uid.
 - A "cap" is an upper limit to which the requests of the pod's containers are lowered. It is a multiple of the
@@ -58,7 +58,7 @@ ADVICE_MAX: Final = 3
 # pod with PersistentVolumeClaims costs one unit for each node.
 WORK_MAX: Final = 400_000
 _COMBINATIONS_PER_NODE: Final = 4
-# Without a measured peak usage, the advice lowers a request to no less than this fraction.
+# Without a measured peak usage, the advice leaves a pod at least this fraction of what it requests now.
 _SHARE_MIN: Final = 0.1
 _SCALABLE_KINDS: Final = (DEPLOYMENT, REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET)
 
@@ -140,9 +140,14 @@ class AdviceSearch:
     def _combinations(
         self, nearest: Mapping[str, Sequence[RejectionReason]]
     ) -> list[tuple[list[ProposedChange], list[str]]]:
-        """Returns (changes, resources to lower) that each address all reasons of one node."""
+        """Returns pairs of (changes, names of the resources whose requests to lower).
+
+        Each pair addresses all rejection reasons of one of the `nearest` nodes.
+        """
         found: dict[tuple[str, ...], tuple[list[ProposedChange], list[str]]] = {}
         with self._model.trial():
+            # This simulates only what happens before the stuck pod's turn, so the model is as that pod saw
+            # it.
             simulate(self._model, self._subject, until=self._pod)
             # The shape holds the properties of the pod that matter for scheduling.
             shape, _ = self._model.shape(self._pod)
@@ -172,7 +177,7 @@ class AdviceSearch:
         return [each for each in changes if each.edit is None or edited(source, [each.edit]) != source]
 
     def _try_changes(self, changes: Sequence[ProposedChange]) -> Advice | None:
-        """Simulates some changes. Returns them as advice if they help."""
+        """Simulates some changes. Returns them as advice if all pods get a node, or more than before."""
         if self.is_cut_short:
             return None
         model = self._model
@@ -215,7 +220,8 @@ class AdviceSearch:
 
     def _editable_requests(self, resource: str) -> dict[str, int]:
         """Returns the requests by container name, without containers that admission has injected."""
-        # `spec_of` returns the pod spec as the user wrote it, and `resources_in` has its containers' names.
+        # `spec_of` returns the pod spec as the user wrote it. `resources_in` returns a dict whose keys are
+        # the names of that spec's containers, and WHOLE_POD for the pod-level resources.
         return requests_in(self._pod.spec, resource, resources_in(spec_of(self._subject.source)))
 
     def _possible_caps(self, resource: str) -> range:
@@ -324,7 +330,7 @@ class AdviceSearch:
                     node.status.allocatable[resource].string = amount_text(resource, amount)
                 model.set_node(node)
 
-        # One node for each pod without a node is the most that can help.
+        # At most, each pod that could not be placed needs a new node of its own.
         count_max = self._subject.replicas - self._placed
 
         def attempt(fewer: int) -> Advice | None:

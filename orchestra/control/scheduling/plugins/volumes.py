@@ -4,8 +4,8 @@
 `PodShape.volume_nodes`, each as (names of the allowed nodes, rejection reason for all other nodes). They
 differ from pod to pod, so SchedulingCycle calls these functions directly and does not cache their results.
 
-A `PodShape` has the fields of a pod that affect scheduling. A `NodeSet` is an integer with one `bit` for each
-node.
+A `PodShape` has the fields of a pod that affect scheduling. `NumberedNodes` has all nodes, and gives each a
+number. A `NodeSet` is a bitmask of nodes, and a node's attribute `bit` is its own mask, `1 << number`.
 """
 
 from collections.abc import Iterator

@@ -84,10 +84,11 @@ class OpenStream(Protocol):
 
     @property
     def depends_on_objects(self) -> bool:
-        """Whether a change to a role or a pod, or the passing of time, can end the stream.
+        """Whether a change to an API object, or the passing of time, can end the stream.
 
-        It is false for the stream that connects a node's agent (its daemon, like the kubelet) to the master.
-        That stream ends only if the agent's credential is revoked.
+        Examples are a changed role, and the deletion of the pod to which the caller's token is bound. For the
+        stream that connects a node's agent (its daemon, like the kubelet) to the master, this is false. That
+        stream ends only if the agent's credential is revoked.
         """
         ...
 
@@ -119,7 +120,7 @@ class Gate:
         # Incremented whenever a credential or a right may have been removed.
         self.epoch = 0
         self._authenticator = Authenticator(keys, trusts_local=trusts_local)
-        # Tests whether a caller is a trusted process on this machine.
+        # Tests whether a caller is a process on this machine that needs no credentials (see `trusts_local`).
         self.is_local = self._authenticator.is_local
         # Limits the audit records of denied calls, because a flood of them would rotate older records away.
         self.denials = CallerUsage(CallerLimits(requests_per_second=5))
@@ -333,7 +334,11 @@ class Gate:
 
 
 def _bearer_token(metadata: Metadata) -> str:
-    """Returns the call's token, or "". Credentials in an unknown format are returned as an invalid token."""
+    """Returns the call's bearer token, or "" if it sends none.
+
+    A value without the prefix `Bearer` is returned whole. That is how etcd's clients send a token, and any
+    other value then fails authentication as an invalid token.
+    """
     values = dict(metadata)
     text = str(values.get(AUTHORIZATION) or values.get(_ETCD_TOKEN) or "")
     scheme, _, token = text.partition(" ")

@@ -78,8 +78,8 @@ class Attributes:
     convert: Convert
     # Reads and caches the other objects that a review needs, such as the request's Namespace.
     lookups: LookupCache
-    # The write, in which `lookups` records the revisions of the objects that it returns. The write commits
-    # only if those objects are unchanged.
+    # The write request that is being reviewed. `lookups` records in it the revision of each object that it
+    # returns, and the write commits only if those objects are unchanged.
     lookup_request: LookupRequest
     # The new and the old object: messages of the stored kind, or of `subresource_type` if that is set. For a
     # CONNECT, `obj` is the options as JSON. A delete has no `obj`. Only an update and a delete have `old`.
@@ -94,11 +94,11 @@ class Attributes:
     warn: Callable[[str], None] = DEFAULT_OPTIONS.warn
     # The event loop time by which all of the request's webhooks must have responded.
     webhook_deadline: float = math.inf
-    # Makes a patched message the object of the write, and updates `obj` to it, with defaults.
-    # Raises: BadRequest.
+    # A callback that `reviewing.py` sets. It takes the message that a mutating webhook's patch has produced,
+    # makes it the object to be written, and updates `obj` to it, with defaults. Raises: BadRequest.
     set_object: Callable[[Any], None] = field(init=False)
-    # Checks that the cached configurations and looked-up objects are current, and otherwise raises an
-    # exception that restarts the write. It is awaited before any webhook is called.
+    # Checks that `snapshot` and the objects from `lookups`, which come from caches, are current. Otherwise it
+    # raises an exception that restarts the write. It is awaited before any webhook is called.
     check_preconditions: Callable[[], Awaitable[None]] = _already_current
     # Two caches by (form, whether it is the old object): of the JSON documents, and of their encodings. Each
     # value begins with the source from which it was computed, to detect that a webhook has replaced it.
@@ -193,7 +193,7 @@ class Attributes:
             raise BadRequest(str(decoded.problems[0].violation()))
         obj = decoded.message
         if self.subresource_type is None and not form.stored.is_built_in:
-            # Convert a custom object back, because the write continues in the version in which it began.
+            # Convert a custom object back to the apiVersion of `self.obj`, in which the write continues.
             # `named` finds the form with this apiVersion and kind.
             own = self.kinds.named(self.obj.apiVersion, form.kind) or self.form
             obj = obj if own.api_version == form.api_version else copy_of((await self.convert([obj], own))[0])

@@ -1,6 +1,6 @@
 """The data directory of a member of the store's Raft group: opens or creates it, and stores snapshots in it.
 
-    lock  identity.json  wal/<first record>.wal …  snapshots/<index>.snapshot …
+    lock  identity.json  wal/<number of the file's first record>.wal …  snapshots/<Raft index>.snapshot …
 
 The identity file has the cluster's id and the member's id and name. It is written last, so a directory whose
 creation was interrupted is created again. The "machine", the key-value state machine, is restored from the
@@ -118,6 +118,8 @@ class DataDirectory:
         journal = Journal(disk, path / WAL, identity, segment_bytes=segment_bytes)
         entries = journal.open(mark)
         newest = max(snapshots.indices(), default=0)
+        # If the newest snapshot was damaged, the machine was restored without it. That loses nothing only if
+        # the log has all entries up to that snapshot's index.
         if journal.last_index < newest:
             raise Damaged(
                 snapshots.path(newest),

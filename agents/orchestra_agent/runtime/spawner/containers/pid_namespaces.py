@@ -1,7 +1,8 @@
 """Creates containers' PID namespaces, and lets the spawner (their parent process) fork into them.
 
-PID 1 of such a namespace is an image's program, or else a pause process, which only waits. That runs a tiny
-generated program (see `pause`). If there is none for this machine, `child.run_pause` runs `sleep` instead.
+PID 1 of such a namespace is an image's program, or else a pause process, which only waits. A pause process
+runs a tiny program that the module `pause` generates. If that module has no machine code for this CPU
+architecture, `child.run_pause` runs `sleep` instead.
 """
 
 from __future__ import annotations
@@ -40,11 +41,12 @@ class PidNamespaces(Serializable):
     STATE_NAME = "Pids"
 
     def __init__(self, program: str) -> None:
-        # The path of the pause program, or "" if there is none for this machine.
+        # The path of the pause program, or "" if there is none for this CPU architecture.
         self.program = program
         # A file descriptor of the spawner's own PID namespace, to return to.
         self.own = -1
-        # The pid of a pause process for the next container, or 0. Starting one takes time, keeping it 12 kB.
+        # The pid of a pause process that was started in advance for the next container, or 0. It saves that
+        # container the time of a start, and uses only 12 kB of memory while it waits.
         self.spare = 0
         # A descriptor of an empty network namespace for pause processes, or -1. Without it, a container could
         # see the node's network in /proc/1/net.
@@ -100,7 +102,7 @@ class PidNamespaces(Serializable):
 
     @staticmethod
     def set_tag(pid: int, tag: int) -> None:
-        """Tags a pause process, so that it can be found and killed if the spawner dies.
+        """Tags a pause process, so that the agent can find and kill it if it outlives the spawner.
 
         A tag is a number that identifies a container. It is stored in the resource limit RLIMIT_LOCKS, which
         the kernel ignores, and which child processes inherit.
@@ -128,7 +130,7 @@ class PidNamespaces(Serializable):
         return fork_pid_1(os.fork, enter, lambda: child.run_pause(program))
 
     def keep_spare(self) -> None:
-        """Starts a pause process for the next container. If that fails, the container starts its own."""
+        """Starts a pause process for the next container. If that fails, `new` starts one when needed."""
         if not self.spare:
             with contextlib.suppress(OSError):
                 self.spare = self._start()

@@ -1,7 +1,8 @@
 """Builds the root file system for a pod with `hostUsers: false`, so that files keep their owners in the pod.
 
-Each image layer and each volume gets an ID-mapped mount, and `rootfs` builds the root from these in the
-ordinary way. The node's own files and devices are not mapped, so to such a container they belong to `nobody`.
+Each image layer and each volume gets an ID-mapped mount, through which a file that has uid N on disk also has
+uid N in the pod's user namespace. `rootfs` builds the root from these mounts in the ordinary way. The node's
+own files and devices are not mapped, so inside the pod they belong to `nobody`.
 
 Source: mount_setattr(2), "ID-mapped mounts".
 """
@@ -30,11 +31,12 @@ def build(
     """Mounts a container's root like `rootfs.build`, and returns each volume with its file descriptor.
 
     `users` is the pod's user namespace, and `users.first_id` is the node's uid and gid for the pod's root
-    user. Files that this process creates from now on belong to that user. `node` and `pod` are the parts of
-    the root that all containers of the node and of the pod share.
+    user. Files that this process creates from now on belong to that user. `node` has the parts of the root
+    that all containers on the node share, and `pod` has those that the containers of this pod share.
     """
-    # The layers that come from no image: one with the mount points that an image may lack, one with only
-    # /proc, /sys and /dev, and one that hides the node's /tmp, /run and data directory.
+    # The layers that come from no image. In order: one with the mount points that an image may lack; one with
+    # only /proc, /sys and /dev, for a root that does not show the node's files (`image_layer`); and one that
+    # hides the node's /tmp, /run and data directory.
     builtin_layers = (node.mount_points_layer, node.image_layer, f"{node.directory}/node")
     # `config["layers"]` has the directories of the image's layers.
     layers = {*config["layers"], *builtin_layers}
@@ -47,7 +49,8 @@ def build(
         os.close(fd)
     # This calls setfsuid(2) and setfsgid(2).
     syscalls.set_file_user(users.first_id, users.first_id)
-    # Changing the file user has dropped the capabilities that concern files. The mask -1 restores them all.
+    # With a file system uid other than 0, the kernel has dropped the capabilities that concern files, such as
+    # CAP_DAC_OVERRIDE. The mask -1 restores all capabilities.
     syscalls.set_capabilities(-1)
     if config["base"] == "image":
         # The container runs an image, and not the node's own programs. This mounts /dev again, over the /dev
@@ -60,7 +63,7 @@ def build(
     for fd, mount in volumes:
         if (
             (mount.source, mount.target) in requested
-            # `volume` is the volume's directory. If that is a layer, it has been mapped above.
+            # `mount.volume` is the volume's directory. One that is also in `layers` has been mapped above.
             and mount.volume not in layers
             and not _has_devices(fd, mount)
         ):

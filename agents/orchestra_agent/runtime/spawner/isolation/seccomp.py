@@ -98,8 +98,8 @@ _ARCHITECTURES_BY_MACHINE = {
     "x86_64": ("x86_64", "i386"), "i686": ("i386",), "aarch64": ("aarch64", "arm"),
     "armv8l": ("aarch64", "arm"), "armv7l": ("arm",), "armv6l": ("arm",),
 }  # fmt: skip
-# Calls that a further capability allows: bpf by BPF, perf_event_open by PERFMON, syslog and lookup_dcookie by
-# SYS_ADMIN.
+# Refused calls that are also allowed by a capability other than the one in _REFUSED. In order: bpf by BPF
+# (39), perf_event_open by PERFMON (38), and syslog and lookup_dcookie by SYS_ADMIN.
 _ALSO_ALLOWED = (
     (39, {"x86_64": 321, "i386": 357, "aarch64": 280, "arm": 386}),
     (38, {"x86_64": 298, "i386": 336, "aarch64": 241, "arm": 364}),
@@ -135,17 +135,20 @@ def _instruction(code: int, value: int, yes: int = 0, no: int = 0) -> bytes:
 _ALLOWED = _instruction(_RETURN, 0x7FFF0000)
 _REFUSED_CALL = _instruction(_RETURN, 0x00050000 | _EPERM)
 _NO_SUCH_CALL = _instruction(_RETURN, 0x00050000 | _ENOSYS)
+# The verdict for clone: refuses it if its flags ask for a new namespace.
 _NO_NAMESPACES = (
     _instruction(_LOAD, _FIRST_ARGUMENT)
     + _instruction(_ANY_BIT, _NEW_NAMESPACES, 0, 1)
     + _REFUSED_CALL
     + _ALLOWED
 )
-# No network namespace confines these sockets, which lead to a virtual machine's host and to the node.
+# With a socket of this family, a container could reach the node and, if the node is a virtual machine, its
+# host. No network namespace confines it.
 _AF_VSOCK = 40
-# These sockets lead to the kernel's ciphers.
+# Sockets of this family give access to the kernel's ciphers.
 _AF_ALG = 38
-# Linux and 32-bit Linux, each also with UNAME26, and the query. Source: personality(2).
+# The allowed arguments of personality(2): PER_LINUX and PER_LINUX32, each also with the flag UNAME26, and the
+# value that only reads the current setting.
 _PERSONALITIES = (0, 0x8, 0x20000, 0x20008, 0xFFFFFFFF)
 
 
