@@ -25,6 +25,7 @@ The components in `parts` include:
     known_volumes    remembers those volumes, to correct a cluster that was restored from an old backup
     memory_trimmer   returns this process's free memory to the operating system
     address_change   restarts containers after the node's IP address has changed
+    rebooter         runs the configured reboot command when the master requests it
     evictions        evicts pods when the node is short of resources; `pod_meter` measures the pods' usage
 """
 
@@ -92,8 +93,10 @@ class Agent:
             # What the spawner has kept: the running containers, the pods' sandboxes, and their `checkpoints`
             # (the state that the previous agent saved for each pod).
             recovered = await runtime.recover()
+            # What the previous agent has saved on disk, such as the node's address, pods and Services.
             stored = await asyncio.to_thread(parts.store.load, boot_id())
-            # Without Linux namespaces, the only usable images are folders that users have pushed as images.
+            # Without Linux namespaces, the only usable images are those that `orchestra push` has built
+            # without a base image. They contain only /app, and use the node's own files for the rest.
             parts.images.only_pushed_folders = runtime.isolation != NAMESPACES
             # Whether no container of the previous agent is still running.
             idle = not recovered.running
@@ -102,7 +105,9 @@ class Agent:
             await parts.images.open(user_ids.agent_namespace.maps if idle and user_ids.host_uid() else None)
             address = NodeAddress(settings.address, settings.masters, stored.address, idle=idle)
             await address.find()
+            # The spawner holds the proxy's listening sockets too, so they stay open while the agent restarts.
             parts.node_port_proxy.use_sockets(runtime)
+            # This sets the address at which the node ports listen.
             await parts.node_port_proxy.move(address.value)
             # This records an Event about a Service whose port cannot be bound.
             parts.node_port_proxy.on_port = parts.reporter.record_port
@@ -213,7 +218,7 @@ class Agent:
         """Applies the settings that can change while the agent runs."""
         parts = self.parts
         if settings.labels != parts.settings.labels:
-            # The node's labels are sent only at the start of a session.
+            # The node's labels are sent only at the start of a session, so open a new one at the same master.
             parts.session.replace_stream()
         parts.settings = parts.context.settings = parts.status.settings = settings
         parts.images.registries = settings.registries
@@ -246,6 +251,8 @@ class Agent:
             await parts.address_change.address_changed(former)
             await parts.network.sync()
         parts.store.save_address(parts.address.value)
+        # `changes` yields the previous address. It also yields when only the address's assignment to this
+        # machine has changed, and then `before` equals `now`.
         async for before in parts.address.changes():
             now = parts.context.node.address = parts.address.value
             parts.store.save_address(now)
@@ -261,6 +268,8 @@ class Agent:
 
     async def _stop_if_displaced(self) -> None:
         """Stops the pods when another machine has this node's name, for example a clone of its disk."""
+        # `version` counts the changes of `registration`. `displaced` means that a master has refused this
+        # agent, because another agent that is certainly alive has registered under its name.
         registration = self.parts.session.registration
         while True:
             seen = registration.version

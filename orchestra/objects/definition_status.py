@@ -1,7 +1,8 @@
 """Reads and sets the status conditions of a CustomResourceDefinition.
 
-The rules for creating and deleting a definition set these conditions, and so do the custom resource
-controllers. Each master (API server) reads Established to decide whether it serves the custom kind.
+The API server sets these conditions when a definition is created or deleted (see
+`strategies/custom_resource_definition.py`), and so do the custom resource controllers. Each master (API
+server) reads Established to decide whether it serves the custom kind.
 """
 
 from typing import Final, NamedTuple

@@ -1,9 +1,9 @@
 """Creates and removes the network devices of a node's pod network. All functions block, and raise OSError.
 
 The gateway device holds the node's own addresses in its pod CIDRs. Each pod has a veth pair and a route to
-it. Its device name and its addresses follow from its pod number, the offset of its address in the node's
-CIDR. There is no bridge between pods: every packet is routed, so that replies from a Service pass through
-connection tracking without the kernel module br_netfilter.
+it. The pod's addresses and the name of the pair's host end follow from its pod number, the offset of its
+address in the node's CIDR. There is no bridge between pods: every packet is routed, so that replies from a
+Service pass through connection tracking without the kernel module br_netfilter.
 
 Several nodes may share a machine. So each node has a "tag", a random number, from which `KernelNames` derives
 the names of its devices and nftables tables, and the metric of its routes. A `NetworkLayout` has these
@@ -133,8 +133,8 @@ def set_ipv6_sysctls(name: str, layout: NetworkLayout) -> None:
 def set_checksum_offload(name: str, is_enabled: bool) -> None:
     """Sets whether a device may leave checksums and segmentation to the device below it (`ethtool -K tx`).
 
-    A virtual network never does that work, and a receiving kernel does not need it done. But slirp4netns,
-    which receives the packets of a node whose agent is not root, needs valid checksums.
+    A packet that passes only through virtual devices then never gets its checksum, and Linux accepts it so.
+    But slirp4netns, which receives the packets of a node whose agent is not root, needs valid checksums.
     """
     # struct ethtool_value, and a struct ifreq that points to it.
     value = array.array("I", (_ETHTOOL_STXCSUM, is_enabled))

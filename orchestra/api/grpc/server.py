@@ -98,7 +98,7 @@ class ApiServer:
         self.token_signer: Callable[[Informers], PodTokenSigner] = lambda informers: no_token
         self._agents = AgentsService(info.name, leader, leader_changed, self._forwarding)
         self._server = RpcServer(
-            # Converts this exception of a handler to an ApiError for the caller.
+            # If a handler raises StoreUnavailable, the caller gets the ApiError that `api_error` makes of it.
             translate={StoreUnavailable: api_error},
             keepalive=USER_KEEPALIVE,
             wall_ns=objects.clock.wall_ns,
@@ -119,7 +119,8 @@ class ApiServer:
         add = partial(self._server.add, around=self._with_routing)
         # Opens the streams to agents that calls such as logs and exec need.
         self.pod_streams = PodStreams(objects, lambda: self.hub, self._forwarding)
-        # Makes the master's own requests to webhooks and aggregated API servers, also for the object store.
+        # Makes the master's own requests to webhooks and aggregated API servers. `objects.remote` is the
+        # object store's client for calling webhooks, and sends its requests through this too.
         self.outbound = objects.remote.transport = Outbound(objects, self.pod_streams, leader_changed)
         add(services["Logs"], LogsService(self.pod_streams))
         add(streams.DESCRIPTOR.services_by_name["Streams"], StreamsService(objects, self.pod_streams))

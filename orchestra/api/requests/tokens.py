@@ -1,7 +1,10 @@
 """Issues ServiceAccount tokens, for TokenRequests in the gRPC and REST APIs and for the pods of nodes.
 
-The signing keys come from the `Gate`, which is the master's access control. A token can be bound to an
-object, and is then valid only while that object exists.
+The signing keys come from the `Gate`, which is the master's access control. Its `keys.trust` lists the
+cluster's certificate authorities, oldest first, and its `keys.keyring` has the private keys. Its
+`credential_cache` has the *credentials*: stored records, each with an ID, of the certificates and tokens with
+which nodes and users authenticate. A ServiceAccount token can be bound to an object, and is then valid only
+while that object exists.
 
 CALLER is a context variable with the authenticated client of the current request. Its `user.node` is the
 node's name if it is a node's agent (like the kubelet), and otherwise "". Agents call the leader, which is the
@@ -131,7 +134,7 @@ def signed_token(
 
 
 def first_token_signer(gate: Gate, objects: ObjectStore, informers: Informers) -> PodTokenSigner:
-    """Returns a function that signs the first token of each new pod on the calling node.
+    """Returns a function that signs the first automounted token of each new pod on the calling node.
 
     The leader sends that token along with the pod, which saves the agent a CreateToken call. The function
     returns b"" if the token would need a store read, a wait or a webhook, and the agent then makes the call.

@@ -53,8 +53,8 @@ def _machine_findings(purpose: MachinePurpose, cluster: ClusterChecks) -> list[F
     found = host_findings(facts, purpose)
     # What an agent would lack if the current user ran it without root.
     found += rootless_findings(purpose)
-    # Whether the agent here can serve HTTP routes. `has_routes` is true if the cluster has an Ingress for
-    # Orchestra's own ingress controller.
+    # Whether the HTTP proxy of the agent here can serve Ingresses. `has_routes` is true if the cluster has an
+    # Ingress for Orchestra's own ingress controller.
     found += route_findings(facts, purpose, has_routes=cluster.has_routes)
     # `clock` is the offset of a master's clock from this machine's.
     if cluster.clock is not None:
@@ -64,7 +64,7 @@ def _machine_findings(purpose: MachinePurpose, cluster: ClusterChecks) -> list[F
 
 
 def _apply_fixes(session: Session, findings: list[Finding]) -> tuple[list[str], bool]:
-    """Applies the fixes of findings. Returns the problems that were fixed, and whether all fixes have run."""
+    """Applies the fixes of findings. Returns the problems that were fixed, and whether every fix worked."""
     fixable = [each for each in findings if each.fix]
     fixed = []
     if fixable and os.geteuid():
@@ -154,7 +154,7 @@ async def _doctor(session: Session) -> int:
 
 
 def _examine_machine(session: Session, cluster: ClusterChecks) -> tuple[_DoctorReport, bool]:
-    """Examines this machine, and repairs it with --fix. Returns the report, and whether all fixes ran."""
+    """Examines this machine, and repairs it with --fix. Returns the report, and whether every fix worked."""
     options = session.options
     # The roles that run or are configured on this machine, and the problems of their configuration.
     purpose, setup_findings = local_purpose()

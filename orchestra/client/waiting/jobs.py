@@ -46,7 +46,10 @@ def _newest_first(objects: Sequence[ObjectT]) -> list[ObjectT]:
 
 
 async def pods_with_logs(client: "Client", job: batch.Job) -> list[core.Pod]:
-    """Returns the Job's pods, its latest attempt first. It waits for a pod that is about to start."""
+    """Returns the Job's pods: first those that have run, then the others, each group newest first.
+
+    If none has run and the Job may start one, it first waits up to _START_SECONDS for that.
+    """
     namespace = job.metadata.namespace
     uid = job.metadata.uid
 

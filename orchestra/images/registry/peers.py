@@ -2,6 +2,7 @@
 
 `pieces.py` uses this client. It calls the other masters at the path /v2/_pieces/, which cannot collide with a
 repository's name. The argument "" of its requests is the scope of a registry bearer token: they need none.
+A "session" is the HTTP client for one master's address.
 """
 
 import asyncio
@@ -19,7 +20,8 @@ from orchestra.images.distribution.session import RegistrySession
 from orchestra.images.oci.manifests import Descriptor
 from orchestra.images.registry.disk import RegistryDisk
 
-# The header with a master's name. Two addresses may lead to one master, which must count once.
+# The response header with a master's name. Two addresses may lead to one master, which must not be counted as
+# having two copies of a piece.
 MASTER_NAME_HEADER: Final = "Orchestra-Master"
 # The time limit of a copy, to which one second is added for each MiB.
 _COPY_SECONDS: Final = 20

@@ -3,8 +3,9 @@
 The APIs look up the resource of each request in it, and build discovery from it. Custom kinds are added and
 removed as their CustomResourceDefinitions change, and a `KindDefinition` has the API versions of one of them.
 
-A "stored kind" (a `Kind`) is a type of object as the store keeps it. A "form" of it (a `Resource`) is one API
-group and version in which it is served. A stored kind can have several forms, and each names it in `stored`.
+A "stored kind" (a `Kind`) is a type of object as the store keeps it. A "form" of it, also called a resource
+(a `Resource`), is one API group and version in which it is served. A stored kind can have several forms, and
+each form's attribute `stored` is that `Kind`.
 """
 
 import re
@@ -106,7 +107,7 @@ class Registry:
 
         The API server, which subscribes with `follow`, then ends the clients' watches of that kind.
 
-        Raises: AlreadyExists if another kind has one of the names.
+        Raises: AlreadyExists if another kind in its group has the same plural or the same kind name.
         """
         kind = definition.kind
         group = definition.kind.group

@@ -2,8 +2,8 @@
 
 Each node's agent sends probe packets to other nodes, and writes the faults that it finds into Orchestra's own
 node condition PodNetwork. `orchestra doctor` parses the messages of all nodes to combine their views, so
-changing a sentence breaks mixed-version clusters. The "tunnel" is VXLAN, which can carry the pods' packets
-between nodes.
+changing a value of `PathFaultType` breaks mixed-version clusters. The "tunnel" is VXLAN, which can carry the
+pods' packets between nodes.
 """
 
 import re

@@ -35,7 +35,10 @@ def projected_bundles(pod: core.Pod) -> Iterator[core.ClusterTrustBundleProjecti
 
 
 def bundle_config_map_name(projection: core.ClusterTrustBundleProjection) -> str:
-    """Returns the name of a projection's synthetic ConfigMap. Its space rules out a clash with a real one."""
+    """Returns the name of a projection's synthetic ConfigMap.
+
+    The name contains a space, so that no real ConfigMap can have it.
+    """
     selector = projection.labelSelector
     terms = [f"{key}={value}" for key, value in sorted(selector.matchLabels.items())]
     terms += [" ".join((each.key, each.operator, *each.values)) for each in selector.matchExpressions]

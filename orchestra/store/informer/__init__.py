@@ -10,8 +10,8 @@ Among the exported names:
 - A `Key` is an object's namespace and name.
 - A `Handler` is called with an object's old and new state. `latest` returns the new one, or the old one after
   a deletion. An `UnreadableHandler` is called for a stored object that cannot be decoded.
-- BY_OWNER, BY_CONTROLLER and BY_NODE name the built-in indexes, whose keys come from `owner_uids`,
-  `controller_uids` and `node_name`.
+- BY_OWNER, BY_CONTROLLER and BY_NODE name the built-in indexes. They find objects by the values that
+  `owner_uids`, `controller_uids` and `node_name` return for them.
 - RETRY_INITIAL_MS and RETRY_LIMIT_MS bound the back-off after a failed list or watch.
 - WAIT_REVISION_SECONDS is how long a reader waits by default for the cache to reach a revision.
 """

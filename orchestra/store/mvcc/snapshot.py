@@ -4,14 +4,17 @@ The state has etcd's data model: revisions, leases, alarms (NOSPACE and CORRUPT)
 changes that have not been compacted yet. A snapshot is a sequence of small `SnapshotChunk` messages
 (protos/orchestra/pb/store_v1.proto), in this order:
 
-    head       the applied index, the revisions and the alarms
+    head       the index of the last applied Raft entry, the revisions and the alarms
     leases     sorted by id
     base       every key as it was before the oldest event of the history
     history    the changes since then, in revision order; version 0 means a deletion
 
-Taking a snapshot copies only references to immutable records, and a copy-on-write index of the keys. So it is
-fast, and the state machine can apply commands while the chunks are encoded. The references are released as
-the encoding proceeds.
+A "record" is a `KeyValue`: a key with its value and revisions. An "event" is one change in the history, with
+the new record as `kv`, and the one that it replaced, if any, as `prev_kv`.
+
+Taking a snapshot copies only references to immutable records, and a copy-on-write map of the current keys (a
+`KeyIndex`). So it is fast, and the state machine can apply commands while the chunks are encoded. The
+references are released as the encoding proceeds.
 """
 
 from collections.abc import Iterable, Iterator
@@ -50,10 +53,10 @@ def snapshot(machine: KvStateMachine) -> Iterator[bytes]:
     ]
     events = machine.history.copy()
     base_revision = events[0].kv.mod_revision - 1 if events else machine.revision
-    # `drain` yields the records of the index's copy in batches, and frees each batch.
+    # `keys` returns a copy of the `KeyIndex`. Its `drain` yields the records in batches, freeing each batch.
     keys = chain(chain.from_iterable(machine.keys().drain()), (event.prev_kv for event in events))
-    # The base consists of the current keys that no event has changed, and the versions that the first event
-    # of each other key has replaced.
+    # The base consists of the current records of the keys that no event has changed, and for each other key
+    # the record that its first event has replaced.
     base = (kv if kv is not None and kv.mod_revision <= base_revision else None for kv in keys)
     return _chunks(head, leases, base, _drained(events))
 

@@ -33,7 +33,8 @@ class Fallback:
 
     `proxy` is the agent's userspace proxy. It listens on the node ports and the loopback addresses, and its
     `sync` method applies changes to them. `pods` returns the node's pods, and `record` records an Event about
-    a Service. `save` takes a function that encodes the addresses, and persists its result for `restore`.
+    a Service. `save` takes a function that encodes the loopback address and the ports that each Service was
+    given, and persists its result for `restore`.
     """
 
     def __init__(
@@ -63,8 +64,8 @@ class Fallback:
     def restore(self, stored: bytes, *, idle: bool) -> None:
         """Provides the addresses that were saved before the agent's restart. Call it before `turn_on`.
 
-        `idle` means that no container is running. Then none relies on the port numbers that were chosen for
-        the Services, so other numbers may be chosen.
+        A Service gets a substitute for a port on which the proxy cannot listen. `idle` means that no
+        container is running. Then none relies on the saved substitutes, so other ports may be chosen.
         """
         self._stored = stored
         self._idle = idle

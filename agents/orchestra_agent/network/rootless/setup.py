@@ -119,7 +119,7 @@ def _network_id(settings: AgentSettings) -> str:
     """Returns the id of the pod network that this agent shares with the user's other agents.
 
     Each cluster that is entirely on loopback has its own network. All other clusters share one network,
-    because the machine has only one UDP port for the tunnel.
+    because the machine's UDP port for VXLAN can be forwarded into only one network namespace.
     """
     # `is_loopback` expects an address with a port, so the node's address gets an arbitrary port.
     addresses = [host_port(settings.address, 1)] if settings.address else settings.masters
@@ -139,7 +139,7 @@ def _connect_to_holder() -> None:
                 if connection.connect_ex(_holder.socket_name) != 0:
                     _start_holder(connection)
                 elif not is_trusted(connection):
-                    # The peer is not a process of this user outside of any container.
+                    # The process at the other end belongs to another user, or runs in a container.
                     raise PermissionError("another user's program has the socket of the pod network")
                 message, namespaces, _, _ = socket.recv_fds(connection, bufsize=1024, maxfds=2)
                 if message:

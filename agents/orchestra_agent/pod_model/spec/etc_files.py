@@ -129,7 +129,7 @@ def _settings_for_policy(pod: core.Pod, node: ResolvConf, dns: ClusterDns) -> Re
         return node
     if policy == "Default":
         # Resolvers that the pod cannot reach are replaced by the node's cluster DNS server, which forwards to
-        # them. An empty list means loopback, so it is replaced too.
+        # them. A resolv.conf without a nameserver means 127.0.0.1, so that is replaced too.
         servers = [dns.address if _is_node_local(server) else server for server in node.servers]
         return ResolvConf(servers or [dns.address], node.searches, node.options)
     searches = [f"{pod.metadata.namespace}.svc.{dns.domain}", f"svc.{dns.domain}", dns.domain]

@@ -62,7 +62,10 @@ class Allocatable:
             worker.resizer.retry_if_deferred()
 
     async def enforce(self, runtime: Runtime) -> None:
-        """Limits all pods together to the allocatable memory, if the node has cgroups."""
+        """Limits all pods together to the allocatable memory, if the node has cgroups.
+
+        It also sets their share of CPU time, as if together they requested the allocatable CPU.
+        """
         # `missing` is the reason why cgroups or some of their controllers are unavailable. `version` is 1 or
         # 2, or 0 without cgroups.
         if runtime.cgroups.missing or not runtime.cgroups.version:

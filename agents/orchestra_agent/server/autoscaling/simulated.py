@@ -23,7 +23,7 @@ def idle(pod: core.Pod, container: str) -> tuple[int, int]:
 
 
 class SimulatedSampler:
-    """Integrates a load over time. It implements `reporter.LoadSampler`, the source of containers' usage.
+    """Adds up containers' CPU time from their load. It implements `reporter.LoadSampler`.
 
     `running` returns the running containers of the pod with a given uid.
     """

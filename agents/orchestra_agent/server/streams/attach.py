@@ -89,7 +89,8 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
     options = request.attach
     container = request.container
     state = worker.state.container(container)
-    # `state.run` numbers the container's starts from 1, and is 0 before the first.
+    # `state.run` numbers the container's starts from 1, and is 0 before the first. With `from_start`, the
+    # client also wants the output since the container's latest start.
     if state is None or state.is_active or not (options.from_start and state.run):
         name = running_container_name(worker, container)
     else:
@@ -116,8 +117,8 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
     query = LogQuery(follow=True, tail_lines=-1 if options.from_start else 0)
     runtime = worker.context.runtime
     async with aclosing(read_records(worker.directory.log(container, run), query, ended)) as chunks:
-        # The first step records the log's end before the spawner writes partial lines, so that none is
-        # missed.
+        # The first chunk is empty, and reading it fixes the log position to start from. That must happen
+        # before attaching makes the spawner write partial lines, so that none is missed.
         await anext(chunks)
         fd = await _input_of(runtime, name)
         if fd >= 0:
@@ -143,6 +144,7 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
                 await client_input.close()
             elif fd >= 0:
                 os.close(fd)
+    # These describe how the container's recent runs have ended. None matches while this run goes on.
     for termination in (state.termination, state.last_termination):
         if termination is not None and termination.run == run:
             await call.send(exit_code=termination.code)
@@ -161,7 +163,7 @@ async def _input_of(runtime: Runtime, name: str) -> int:
 
 
 def _redraw(terminal: int, size: streams.TerminalSize) -> None:
-    """Resizes the terminal and restores its size, which makes full-screen programs redraw."""
+    """Makes full-screen programs redraw: sets the terminal to one column more than `size`, then to `size`."""
     if size.rows and size.columns:
         resize(terminal, streams.TerminalSize(rows=size.rows, columns=size.columns + 1))
         resize(terminal, size)

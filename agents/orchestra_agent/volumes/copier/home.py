@@ -2,8 +2,10 @@
 
 `verbs.py` uses it for the commands with which the master moves, replicates, snapshots and restores a volume.
 The agent runs each command in a child process, the copier. A *task* is one such move or restore, whose
-commands the master may send again after a failure. Folders change roles only by synced renames, so after a
-power cut each folder except `draft` and `trash` is complete or absent.
+commands the master may send again after a failure. Folders change roles only by renames, each followed by an
+fsync, so after a power cut each folder except `draft` and `trash` is complete or absent. In backticks, `copy`
+is the folder of that name. The cached hashes are those of each 64 KiB block of a folder's files, and let a
+transfer skip the blocks that the receiver already has.
 
     data            the live data, which pods mount
     copy            the last complete copy that was received from another node
@@ -95,7 +97,7 @@ class VolumeHome:
         return self.draft
 
     def drop_draft(self) -> None:
-        """Removes the draft, so that the next copy begins with an empty folder."""
+        """Removes the draft, so that the next transfer begins with an empty folder."""
         self._remove(self.draft)
 
     def commit_draft(self, name: str) -> None:

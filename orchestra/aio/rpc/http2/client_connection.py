@@ -2,7 +2,7 @@
 
 `Http2Channel` creates it. It passes each stream's events to the `ClientCall` that owns the stream, and queues
 calls while the server's limit of concurrent streams is reached. The base class does the I/O and the
-keep-alive. It provides these attributes:
+keep-alive, and its `end(why)` closes the connection gracefully. It provides these attributes:
 
 - `http2` is the state of the protocol. It has the open `streams` by ID, and `control`, which handles pings
   and settings.
@@ -48,8 +48,8 @@ class ClientConnection(BaseConnection):
         self._closes_when_idle = False
         # When `wait_until_unresponsive` sent the ping that is still unacknowledged, or None.
         self._probe_sent_at: float | None = None
-        # The highest stream ID of which anything was written to the socket. Calls on later streams can be
-        # retried.
+        # The highest stream ID of which anything was written to the socket. If the connection is lost, calls
+        # on streams with higher IDs cannot have reached the server, and so can be retried.
         self._last_written_stream_id = 0
         # Callbacks that start the calls which wait for a free stream.
         self._queued: deque[Callable[[], None]] = deque()
@@ -167,6 +167,7 @@ class ClientConnection(BaseConnection):
                 # `sent=False` tells the call that the server has certainly not processed it.
                 stream.owner.end(Code.UNAVAILABLE, why, sent=stream.id <= self._last_written_stream_id)
 
+        # Ends BATCH_SIZE calls now, and the others in further batches from timers.
         call_in_batches(self.http2.streams.values(), end)
         self._begin_queued()
 

@@ -22,7 +22,8 @@ from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import discovery
 
-# A Pack ends with the object that brings it to this size. An agent unpacks it without yielding.
+# A Pack ends with the object that brings it to this size, before compression. An agent unpacks a whole Pack
+# without yielding to its event loop.
 PACK_BYTES: Final = 128 * 1024
 # The encoder may yield to the event loop after this many bytes of plain updates.
 _STEP_BYTES: Final = 8192
@@ -36,11 +37,11 @@ class TablePosition(NamedTuple):
     number: int
     # The state includes every change up to this revision of the store, and possibly later changes.
     revision: int
-    # The XOR of the hashes of all objects. Two masters compute the same value for the same objects.
+    # The XOR of all objects' `SharedEntry.digest`. Two masters compute the same value for the same objects.
     digest: int
     # `feeds.drains.Drains` delays the stop of a deleted pod until all agents have removed it from their
-    # Services. It numbers the changes of EndpointSlices. The state includes every removal of a ready
-    # endpoint up to this number.
+    # Services. For that, `Drains` counts the changes of EndpointSlices. The state includes every removal of a
+    # ready endpoint up to the change with this number.
     drain_version: int
 
 
@@ -50,11 +51,11 @@ class SharedEntry:
 
     # An encoded entry of Orders.orders.
     update: bytes
-    # The change has happened at this revision of the store, or before it.
+    # The change has happened at this revision of the store, or before it. Image tags and the cluster's
+    # network settings have `shared_table.ALWAYS_NEW` here, so an agent gets them whenever it connects.
     revision: int
     is_removal: bool = False
-    # The hash of `update`, which the table sets. It stays 0 for a removal, and for an object that has no
-    # revision in the store.
+    # The hash of `update`, which the table sets. It stays 0 for a removal, and if `revision` is ALWAYS_NEW.
     digest: int = 0
 
 

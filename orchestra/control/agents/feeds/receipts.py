@@ -1,8 +1,9 @@
 """Receipts, which let an agent reconnect to a leader without exchanging its unchanged pods again.
 
 An *agent* is a node's daemon, like the kubelet. The *leader* is the control plane server that runs the
-controllers. An agent reports the status of its pods to the leader, which begins each session by sending a
-snapshot of the objects that the node needs. A session's *outbox* queues the messages for its agent.
+controllers. A *session* is one long-lived gRPC stream between the two. On it, the agent reports the status of
+its pods, and the leader first sends a snapshot of the objects that the node needs. A session's *outbox*
+queues the messages for its agent.
 
 A *receipt* is a digest of the resource versions of a node's pods. An agent asks for it in a heartbeat. The
 leader issues it only when it has written all the agent's pod reports, and has sent all updates queued for the
@@ -45,7 +46,7 @@ class Receipts:
     def issue(self, session: AgentSession, id_: int) -> None:
         """Sends a receipt, unless work is pending or the agent has it already.
 
-        `id_` is the number with which the agent's heartbeat has asked for it, and the receipt repeats it.
+        `id_` is the heartbeat's `receipt_id`. The receipt repeats it, to show which request it answers.
         If the informer lags behind the last write, the receipt will not be valid later. The agent's next
         heartbeat then gets a newer receipt.
         """

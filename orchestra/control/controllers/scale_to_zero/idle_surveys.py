@@ -113,10 +113,11 @@ class IdleSurveys:
             # In a large cluster, changes of Services and endpoints are sent to the agents at a limited rate.
             # `delay_ms` is the time that this can add until the last agent has them.
             async with asyncio.timeout(SURVEY_TIMEOUT_SECONDS + self._service_use.delay_ms() / 1000):
-                # Each agent first has to apply all those changes, which may withdraw the workload's
-                # endpoints. Otherwise a connection could still reach a pod after the agent has reported it
-                # idle. `applied()` returns an awaitable that completes when the agent has done so.
-                # `iterate_time_sliced` lets other tasks run during a long loop.
+                # Before its last survey of a workload, the controller marks the workload's endpoints as not
+                # ready. So each agent first has to apply all those changes. Otherwise a connection could
+                # still reach a pod after the agent has reported it idle. `applied()` returns an awaitable
+                # that completes when the agent has applied them. `iterate_time_sliced` lets other tasks run
+                # during a long loop.
                 waits = {
                     node: outbox.applied() async for node, outbox in iterate_time_sliced(outboxes.items())
                 }

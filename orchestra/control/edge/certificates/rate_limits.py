@@ -25,17 +25,18 @@ WEEK: Final = 7 * DAY
 
 @dataclass(frozen=True, slots=True)
 class StateRecord:
-    """One persisted record. The field names are its JSON keys, so they must not change.
+    """One persisted record. The field names appear in the stored JSON, so they must not change.
 
-    The record's key determines its type, and thereby which fields it uses:
+    A record is stored under a key in `Records`, which is unrelated to the field `key`. That key determines
+    the record's type, and thereby which fields it uses:
 
     - a rate limit: `RateLimit.key`;
     - a wait, which is a back-off after a failure: "wait" for all orders, "wait/host/HOST" for one host, and
       "wait/order/HASH" for one set of hosts;
     - an unfinished order: "order/NAMESPACE/SECRET";
     - a certificate's renewal time: "renewal/ID", with the certificate's ID for ARI;
-    - the owner of a host, which is the only namespace that may get certificates for it: the host's name, or
-      "issued/" and the name of a wildcard host that has been granted a certificate.
+    - the owner of a host, which is the only namespace that may get certificates for it: "HOST", or
+      "issued/*.DOMAIN" for a wildcard host that has been granted a certificate.
     """
 
     # When the record was written.
@@ -44,8 +45,8 @@ class StateRecord:
     keep: int = 0
     # Rate limit: when each of the latest tokens was used. The first entry also accounts for all earlier uses.
     uses: tuple[int, ...] = ()
-    # Wait: its end. Renewal: when to renew. The limit of duplicates: when the last certificate for these
-    # hosts has had a third of its lifetime, or 0 if there was none.
+    # Wait: its end. Renewal: when to renew. A `duplicate_limit`: when the last certificate for its hosts has
+    # had a third of its lifetime, or 0 if there was none.
     until: int = 0
     # Wait: how many consecutive attempts have failed.
     failures: int = 0
@@ -158,7 +159,8 @@ def _in_unicode(label: str) -> str:
 def registered_domain(host: str) -> str:
     """Returns a host's public suffix with one more label, such as example.co.uk or mine.duckdns.org.
 
-    Like Let's Encrypt, it also honors the list's private section. A public suffix is returned unchanged.
+    Like Let's Encrypt, it also uses the "private" section of the Public Suffix List, which has suffixes such
+    as duckdns.org. A host that is itself a public suffix is returned unchanged.
     """
     labels = host.split(".")
     registered = _public_suffixes().privatesuffix(".".join(map(_in_unicode, labels)))

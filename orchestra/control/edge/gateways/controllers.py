@@ -2,8 +2,9 @@
 
 `edge/loader.py` calls `run` on the leader (the control plane server that runs the controllers). It watches
 the Gateway API's objects and the built-in objects to which they refer, and reports each change to the
-`Planner`. The planner computes a plan for each object (its routes and conditions, without I/O) and puts the
-routes into the table that is sent to the nodes' HTTP proxies. `status_writer.py` then writes the statuses.
+`Planner`. The planner computes a plan for each object (its routing rules and conditions, without I/O) and
+puts the rules into the route table, which is sent to the nodes' HTTP proxies. `status_writer.py` then writes
+the statuses. A route is an object of one of ROUTE_KINDS: an HTTPRoute or a GRPCRoute.
 
 A front is a port on which the proxies listen. Its name is "nodes/PORT" for a port on the nodes' own
 addresses, and "NAMESPACE/GATEWAY/PORT" for a port behind a Gateway's Service. A front Service is one that
@@ -68,7 +69,7 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
     """Runs until cancelled, with an informer for each of KINDS that is installed.
 
     Whenever the CustomResourceDefinition of one of them changes, it reads all objects again. The route table
-    keeps its routes meanwhile. `caught_up` is called once all existing objects are planned.
+    keeps its rules meanwhile. `caught_up` is called once all existing objects are planned.
     """
     await run_with_caches(
         edge.context.objects, KINDS, "planner", lambda caches: _PlannerLoop(edge, caches).run(caught_up)
@@ -113,10 +114,10 @@ class _PlannerLoop:
             for unsubscribe in self._subscribe():
                 stack.callback(unsubscribe)
             self._planner.invalidate(DEFAULT_CLASS_REF)
-            # The table may have routes of objects that were deleted while no planner was running.
+            # The table may have rules of objects that were deleted while no planner was running.
             for kind in (GATEWAY, *ROUTE_KINDS):
                 for source in edge.table.sources(kind):
-                    # A source names the object that routes come from, and begins with KIND/NAMESPACE/NAME.
+                    # A source names the object that rules come from, and begins with KIND/NAMESPACE/NAME.
                     self._planner.invalidate(ResourceRef(*source.split("/")[:3]))
             await self._plan_all()
             caught_up()
@@ -134,7 +135,8 @@ class _PlannerLoop:
             (each.metadata for each in gateways), key=lambda each: each.creationTimestamp.seconds
         ):
             ref = ResourceRef(GATEWAY, metadata.namespace, metadata.name)
-            # Planning the oldest first keeps a younger Gateway from getting the nodes' ports for a moment.
+            # The oldest Gateway wins a conflict over a port on the nodes' own addresses. Planning it first
+            # keeps a younger one from getting that port for a moment.
             self._planner.invalidate(ref)
             service = self._services.get(metadata.namespace, service_name(metadata.name))
             if service is not None:
@@ -235,9 +237,9 @@ class _PlannerLoop:
             self._queue.add(ref)
 
     def _front_status_changed(self, fronts: Collection[str] | None) -> None:
-        """Queues the Gateways whose fronts have a new status.
+        """Queues the Gateways whose fronts may now be served by different nodes.
 
-        A port of the nodes may concern all Gateways. None stands for all fronts.
+        A front "nodes/PORT" may concern all Gateways. None stands for all fronts.
         """
         if fronts is None or any(front.count("/") != 2 for front in fronts):
             self._queue_gateways()

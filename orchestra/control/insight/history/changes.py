@@ -49,6 +49,7 @@ class _RecordedChange(NamedTuple):
     revision: int
     user: str
     reason: str
+    # The object that was written.
     subject: ObjectName
     # The subject's controller, from its owner references.
     owner: ObjectName | None
@@ -148,7 +149,8 @@ class ChangeRecorder(Plugin):
             time=change.time_ns / NS_PER_SECOND,
             type=pb.Mark.CHANGE,
             subject=change.subject.ref,
-            # A mark's application is the workload to which its subject belongs.
+            # A mark's application is the workload to which its subject belongs. This is only the subject's
+            # direct controller, from which the leader finds the top-level workload (`marker.py`).
             application=change.owner and change.owner.ref,
             reason=change.reason,
             user=change.user,

@@ -29,7 +29,8 @@ from orchestra.pb import metrics_v1_pb2 as metrics
 _NODES_PER_SECOND: Final = 17
 # At most this many readings of one node are used.
 _READINGS_MAX: Final = 2000
-# The pause before the first round. It doubles up to the interval, so a new cluster soon has plots.
+# The time until the first round. The time between rounds then doubles up to `interval_seconds`. It starts
+# short so that a new cluster soon has plots.
 _FIRST_SECONDS: Final = 5.0
 
 
@@ -69,7 +70,7 @@ class UsageSampler:
             await asyncio.gather(*map(self._sample_node, nodes))
         now = self._now()
         for subject, total in self._sums.items():
-            # This lets other tasks run if the loop has taken too long.
+            # This lets other tasks run if this `for` loop has blocked the event loop for too long.
             await yield_if_due()
             self._history.series.add(subject, pack(total._replace(time=now)))
         self._sums = {}
@@ -122,6 +123,7 @@ class UsageSampler:
 
 
 def _sample_of(reading: metrics.Reading, now: int) -> UsageSample:
+    # NaN stands for a value that was not measured.
     cores, memory, received, sent = (
         getattr(reading, field) if reading.HasField(field) else math.nan
         for field in ("cores", "memory_bytes", "received_bytes_per_second", "sent_bytes_per_second")

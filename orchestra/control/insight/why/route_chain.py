@@ -5,8 +5,8 @@ each question of the web dashboard and of the diagnostic commands `orchestra why
 checks are those of `route_checks/`, which the dashboard's overview runs too.
 
 An "entry" is an Ingress, a Gateway or a Gateway API route, such as an HTTPRoute. It `is_ours` if Orchestra's
-proxy serves it, and not another controller. An "observation" is the result of one check. It `is_problem` if
-it is BAD, or BUSY and not minor.
+proxy serves it, and not another controller. An "observation" is the result of one check, with one of the
+states below. It `is_problem` if it is BAD, or if it is BUSY and not marked as harmless or passing.
 
 An explanation is a tree, stored as a list of "steps" with their depth. A step's `ref` names its object. The
 states of a step are WELL (healthy), BUSY (making progress, or a warning), BAD (needs attention) and IDLE
@@ -111,8 +111,9 @@ class RouteChain(CauseChain):
                 candidates.append((entry, matches))
         if not candidates:
             raise NotFound(f'no Ingress or route that you may list has the host "{url.host}"')
-        # A rule that ranks below the best certain match gets no requests. A match is uncertain if it depends
-        # on something that is not evaluated, such as a regular expression.
+        # Of the rules that match, the one with the highest `rank` gets the request, so those below the best
+        # certain match get none. A match is uncertain if it depends on something that is not evaluated, such
+        # as a regular expression.
         certain = [match.rank for _, matches in candidates for _, match in matches if match.is_certain]
         best = max(certain, default=())
         chosen = [

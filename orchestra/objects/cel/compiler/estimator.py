@@ -10,11 +10,12 @@ The `args` of a "list" are its items, and those of a "map" are keys and values i
 function's `name`, such as `_+_` for an operator, its `args` with any receiver first, and the `overloads`
 (signatures) that match them. A "fold" is the loop to which a macro such as `all` expands.
 
-The `params` of a type are its type parameters, such as a list's item type, and those of an overload are the
-types of its parameters. A `SchemaType` is a type that is derived from the definition's schema, and its
-`max_size` is the largest size that the schema allows. `scan_cost_of` is the cost of reading a string of a
-given length once, `pattern_cost` that of searching it with a regular expression, and `selector_cost` that of
-parsing it as a label or field selector. LIST_COST and MAP_COST are the costs of creating a list and a map.
+A type has a `kind` too, such as "string", "list" or "object". The `params` of a type are its type parameters,
+such as a list's item type, and those of an overload are the types of its parameters. A `SchemaType` is a type
+that is derived from the definition's schema, and its `max_size` is the largest size that the schema allows.
+`scan_cost_of` is the cost of reading a string of a given length once, `pattern_cost` that of searching it
+with a regular expression, and `selector_cost` that of parsing it as a label or field selector. LIST_COST and
+MAP_COST are the costs of creating a list and a map.
 
 Source: https://kubernetes.io/docs/reference/using-api/cel/#resource-constraints
 """
@@ -100,7 +101,10 @@ class _Estimate:
 
 
 def estimate(tree: ExprNode, root: CelType | None) -> int:
-    """Returns the cost of a checked tree, at most UNBOUNDED. The schema of `root` limits all sizes."""
+    """Returns the cost of a checked tree, at most UNBOUNDED.
+
+    `root` is the type of the variable `self`. The sizes of variables and fields come from its schema.
+    """
     return _Estimator(root).estimate(tree).cost
 
 
@@ -188,6 +192,8 @@ class _Estimator:
 
     def _estimate_fold(self, node: ExprNode) -> _Estimate:
         # `node.name` is the name of the accumulator, and `node.value` has the names of the loop's variables.
+        # The accumulator begins as `start`. For each element of `source`, while `condition` holds, it is
+        # replaced with `step`. The fold's value is `result`.
         source, start, condition, step, result = node.args
         range_estimate = self.estimate(source)
         start_estimate = self.estimate(start)

@@ -1,8 +1,8 @@
 """Authorizes writes to CertificateSigningRequests, and signs certificates and tokens for the controllers.
 
 The admission plugins in `plugins.py` call `review_request` and `require_for_signer`. The leader (the master
-that runs the controllers) gives a `MasterAuthority` to those in `control/controllers/auth`, which sign
-through it.
+that runs the controllers) gives a `MasterAuthority` to the controllers in `control/controllers/auth`, which
+sign through it.
 
 `CALLER` holds the client of the current API request, with its user and the checks of its permissions. The
 masters (the control plane servers) sign only for the signerName CLIENT_SIGNER, which is
@@ -147,8 +147,8 @@ class MasterAuthority:
     async def sign(self, request: CertificateSigningRequest) -> bytes:
         """Returns the certificate for an approved request. Raises: ApiError.
 
-        It also stores a credential for the key. The masters accept the certificate only while that exists, so
-        it can be revoked.
+        It also stores a credential for the request's public key. The masters accept the certificate only
+        while that credential exists, so deleting it revokes the certificate.
         """
         try:
             parsed = parse_certificate_request(request.spec.request)
@@ -165,7 +165,8 @@ class MasterAuthority:
             seconds -= _BACKDATE_SECONDS
         begins = max(cache.now_seconds() - _BACKDATE_SECONDS, 0)
         wanted = Credential(type=Credential.USER, name=name, groups=parsed.groups)
-        # `lookup_key` returns the public key in the form that credentials store. `ends` is their expiry time.
+        # `lookup_key` returns the public key in the form that credentials store. `ends` is the Unix time at
+        # which the stored credential expires.
         ends = await CredentialManager(cache).add_user_key(wanted, lookup_key(parsed.key), seconds)
         # The CA's private key, and the cross-certificates for clients that trust only an earlier CA.
         signer, chain = cache.keys.signer()

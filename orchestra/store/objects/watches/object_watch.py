@@ -43,6 +43,9 @@ __all__ = ["BOOKMARK_EVENTS", "ObjectBatch", "ObjectEvent", "ObjectWatch"]
 class ObjectWatch(Generic[ObjectT_co]):
     """An open watch of one kind: `async for batch in watch`. Close it when done.
 
+    revision: the watch returns the changes after this revision. 0 stands for the current one.
+    initial: whether it first returns the existing objects, as of `revision` or later, and then the changes
+        after that list. None means that it does if `revision` is 0.
     cache: the watch cache, used whenever the watch is not behind. With None, it always reads the store.
     Iterating raises: Expired when the next revision is compacted; Unavailable.
 
@@ -67,7 +70,8 @@ class ObjectWatch(Generic[ObjectT_co]):
         self._events = EventFactory(decoder) if cache is None else cache.events
         # Whether initial events remain to be sent.
         self._initial = revision == 0 if initial is None else initial
-        # All changes up to this revision have been returned. While there is a cursor, its revision applies.
+        # All changes up to this revision have been returned. While there is a cursor, this is not updated,
+        # and `cursor.revision` is used instead.
         self._revision = revision if revision or self._initial else store.unguarded.revision
         # The existing objects that remain to be sent. None until they are listed.
         self._existing: deque[KeyValue] | None = None
@@ -83,7 +87,8 @@ class ObjectWatch(Generic[ObjectT_co]):
         # Whether more events are ready, so that the watch must yield to the event loop before it goes on.
         self._must_yield = False
         self._progress_requested = False
-        # The number of changes that the filter has rejected since the last batch. Many cause a bookmark.
+        # The number of changes that the filter has rejected since the last batch. Once it reaches
+        # BOOKMARK_EVENTS, a bookmark is returned.
         self._skipped = 0
         self._closed = False
 
@@ -104,7 +109,7 @@ class ObjectWatch(Generic[ObjectT_co]):
 
     async def __anext__(self) -> ObjectBatch[ObjectT_co]:
         while not self._closed:
-            # Events are shared between the watches of all kinds, so only the filter determines their type.
+            # The sources return batches without a static object type. The objects are of the filter's kind.
             batch: ObjectBatch[Any] | None = None
             cursor = self._cursor
             if self._must_yield:

@@ -63,7 +63,7 @@ class PendingProposal:
     # The event loop's time at which it fails unless it has been applied.
     deadline: float
     # If True, only this member may append it, as the leader of the current term. It is never forwarded,
-    # because a later leader may decide otherwise: it may have renewed a lease that this command expires.
+    # because a later leader may decide otherwise: it may have renewed an etcd lease that this command ends.
     once: bool
     # The term of the leader (perhaps this member) that it was sent to, or 0 while it is unsent.
     term: int = 0
@@ -93,7 +93,8 @@ class ProposalQueue:
 
     def __init__(self, own_id: int, incarnation: int, timeout_seconds: float, resend_seconds: float) -> None:
         """Creates an empty queue. `incarnation` is a random number that is new at each start."""
-        # `resend_soon` backdates a proposal by this much, which leaves a fifth of the resend interval.
+        # `resend_soon` sets a proposal's `sent_at` this far into the past, so that it is resent after a fifth
+        # of `resend_seconds`.
         self._backdate_seconds = resend_seconds * 0.8
         self._own_id = own_id
         self._incarnation = incarnation
@@ -222,7 +223,10 @@ class ProposalQueue:
                 proposal.sent_at = min(proposal.sent_at, now - self._backdate_seconds)
 
     def oldest_sent_at(self) -> float | None:
-        """Returns when the oldest forwarded proposal was last sent, or None. It searches only one batch."""
+        """Returns when the oldest forwarded proposal was last sent, or None.
+
+        It looks only at the oldest BATCH_COMMANDS waiting proposals.
+        """
         for proposal in islice(self._waiting.values(), BATCH_COMMANDS):
             if proposal.term and proposal.sent_at:
                 return proposal.sent_at
@@ -343,8 +347,8 @@ class ProposalQueue:
 class ProposalDeduplicator:
     """The forwarded proposals that a leader has appended in its term, so that it appends none twice.
 
-    Each message names the lowest sequence number that its sender may still resend. Lower numbers are dropped
-    here, so the size is limited by the number of proposals that can wait on all members.
+    Each message names the lowest sequence number that its sender may still resend. This class forgets lower
+    numbers, so its size is limited by the number of proposals that can wait on all members.
     """
 
     def __init__(self) -> None:
@@ -422,7 +426,8 @@ class ProposalForwarder:
                 for proposal in batch:
                     proposal.term = term
         elif core.leader and self._applied_term() == core.term:
-            # A member that is behind does not send: it may get a snapshot, which would hide the outcome.
+            # A member that has applied no entry of this term does not send. It may have to catch up from a
+            # snapshot, which would not show whether its proposals were applied.
             while batch := proposals.take_batch():
                 self._send((proposals.mark_sent(batch, core.leader, core.term),))
 
@@ -440,8 +445,8 @@ class ProposalForwarder:
     def handle_propose(self, propose: Propose) -> None:
         """Appends another member's proposals to the log, except those that it has appended before.
 
-        It ignores the message unless this member leads that term. The sender then learns of the loss from the
-        first entry of a later term.
+        It ignores the message unless this member leads in the message's term. The sender then requeues the
+        proposals when it applies the first entry of a later term.
         """
         core = self._core
         if core.role is not RaftRole.LEADER or core.term != propose.term:

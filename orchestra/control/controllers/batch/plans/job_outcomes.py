@@ -31,8 +31,8 @@ def decide_outcome(
         return JobOutcome(FAILURE_TARGET, *failure)
     if success := _success(job.spec, tally, active):
         return JobOutcome(SUCCESS_CRITERIA_MET, *success)
-    # The deadline is checked last, so that a Job whose work is done does not fail because a master notices
-    # late.
+    # The deadline is checked last, so that a Job whose work is done does not fail only because the controller
+    # handles it after the deadline.
     if is_past_deadline:
         return JobOutcome(FAILURE_TARGET, "DeadlineExceeded", "Job was active longer than specified deadline")
     return None
@@ -41,7 +41,8 @@ def decide_outcome(
 def _failure(spec: batch.JobSpec, tally: JobTally, active: Sequence[core.Pod]) -> tuple[str, str] | None:
     """Returns the reason and the message if the Job has failed."""
     # `new_endings` describes the pods that have ended, and that the Job's status does not record yet. The
-    # verdict is how a pod counts for the Job, and `matched_rule` describes its podFailurePolicy rule.
+    # tally's counts include them. The verdict is how a pod counts for the Job, and `matched_rule` describes
+    # its podFailurePolicy rule.
     for ending in tally.new_endings:
         if ending.verdict is PodVerdict.FAIL_JOB:
             return "PodFailurePolicy", ending.matched_rule

@@ -54,7 +54,7 @@ def corrected_default(stored: ObjectWithSpec, default: ObjectWithSpec) -> Object
     wanted = copy.deepcopy(stored)
     if annotated != is_auto_updated:
         wanted.metadata.annotations[AUTO_UPDATE] = str(is_auto_updated).lower()
-    # Users may set the concurrency shares of the exempt level.
+    # Users may set the concurrency shares of the exempt level, so its spec is never reset.
     is_exempt = isinstance(stored, flowcontrol.PriorityLevelConfiguration) and stored.spec.type == "Exempt"
     # `same` compares two messages semantically, as Kubernetes would.
     if is_auto_updated and not is_exempt and not same(stored.spec, default.spec):

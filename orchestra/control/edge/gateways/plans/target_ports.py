@@ -29,7 +29,10 @@ class TargetPorts:
         self._taken: set[int] = set()
 
     def adopt(self, gateway: ResourceRef, port: int, target: int) -> None:
-        """Records an existing allocation, unless the target is out of range or taken, or the port has one."""
+        """Records that a Gateway's `port` has the target port `target`.
+
+        It does nothing if `target` is out of range or taken, or if `port` has a target port already.
+        """
         if target in self._ports and target not in self._taken and port not in self._targets.get(gateway, ()):
             self._targets.setdefault(gateway, {})[port] = target
             self._taken.add(target)
