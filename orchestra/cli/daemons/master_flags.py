@@ -199,7 +199,7 @@ def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
         acme=acme_flags.acme_settings(options),
         backups=backup_flags.backup_settings(options),
         processes=_processes(options.processes),
-        # The number of nodes at which the master splits into several processes, or 0 for never.
+        # The number of nodes at which the master splits into several processes. 0 means at its start.
         split_nodes=SPLIT_NODES if options.processes == "auto" else 0,
         history_seconds=options.history_interval,
     )
