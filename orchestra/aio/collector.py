@@ -6,9 +6,9 @@ are frozen with `gc.freeze()`, and no later collection visits them.
 
 Reference counting still frees a frozen object, but not a cycle of frozen objects. To bound that leak, one
 full pass over the heap runs when the heap stays 50% larger than expected from the number of network
-connections, asyncio tasks and keys in the master's key-value store. A large heap has to triple, because its
-full pass takes seconds and costs a Raft leader its leadership. A process whose old objects form no garbage
-cycles never needs a full pass.
+connections, asyncio tasks and keys in the master's key-value store. A large heap has to triple first, because
+its full pass takes seconds and costs a Raft leader its leadership. A process whose old objects form no
+garbage cycles never needs a full pass.
 """
 
 import asyncio
@@ -41,7 +41,7 @@ _GROWTH_FACTOR: Final = 1.5
 # Even on a small heap a full pass takes 0.1 s, which is not worth it for less than about 50 MB of garbage.
 _GROWTH_BLOCKS_MIN: Final = 600_000
 # A large API request fills the heap for some seconds. So a full pass waits for this many consecutive
-# measurements above the limit, unless the excess is more than the _REQUEST_BLOCKS of the largest request.
+# measurements above the limit, unless the excess reaches _REQUEST_BLOCKS, which the largest request may need.
 _HIGH_MEASUREMENTS: Final = 8
 _REQUEST_BLOCKS: Final = 1_500_000
 # A heap that is expected to have more blocks than this may grow by the larger factor.
@@ -75,6 +75,7 @@ class CycleCollector:
 
     def __enter__(self) -> Self:
         gc.freeze()
+        # Python's automatic collections then cover the generations 0 and 1, but never the oldest, 2.
         gc.set_threshold(_YOUNG_OBJECTS_MAX, 0, _NEVER)
         gc.callbacks.append(_freeze_burst)
         self._timer = self._loop.call_later(_INTERVAL_SECONDS, self._tick)
@@ -108,6 +109,7 @@ class CycleCollector:
         if self._baseline_blocks and blocks <= self._allowed_blocks():
             self._high_measurements = 0
             return
+        # Every open file descriptor counts as a connection.
         self._connections = len(os.listdir("/proc/self/fd"))
         self._tasks = len(asyncio.all_tasks())
         if self._baseline_blocks:

@@ -6,7 +6,8 @@ asyncio needs: that estimate, and `yield_to_loop_thread`.
 
 Python switches threads by itself, but not inside a C call that holds the GIL. The event loop releases the GIL
 at each system call. So if a worker thread makes many such C calls in a row, the loop has to wait for one of
-them after each of its system calls. `yield_to_loop_thread` gives it more time.
+them after each of its system calls. `yield_to_loop_thread` makes the worker sleep from time to time, so that
+the loop can run undisturbed.
 """
 
 from collections.abc import Callable

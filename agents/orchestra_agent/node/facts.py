@@ -102,8 +102,8 @@ def labels(name: str, isolation: str, cgroup_version: int, user_labels: Mapping[
     if build_target.platform.variant:
         # The version of 32-bit Arm, such as v7.
         found[VARIANT] = build_target.platform.variant
-    # An agent that is not root publishes its uid, and how many user ids its user namespace has for
-    # containers.
+    # An agent that is not root on the host publishes its uid there, and how many user ids its user namespace
+    # has for containers.
     if user := user_ids.host_uid():
         found[USER_LABEL] = str(user)
     if user_ids.agent_namespace.count:

@@ -102,6 +102,7 @@ class Http2Connection:
 
     def receive(self, data: bytes, now: float) -> list[Event]:
         """Parses received bytes, and returns the events. After a CLOSED event, close the socket."""
+        # The limiter keeps the time of this call, which the methods below also read from there.
         self._overhead.now = now
         if self.failure is None:
             try:
@@ -280,6 +281,7 @@ class Http2Connection:
             raise StreamFailure(ErrorCode.FLOW_CONTROL_ERROR, "more data than the stream's window")
         if flags & PADDED:
             payload = _without_padding(payload)
+            # The application never reads the padding, so count it as read, to refill the stream's window.
             self.sender.consumed(stream, size - len(payload))
         ended = flags & END_STREAM != 0
         if not payload and not ended:

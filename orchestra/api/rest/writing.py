@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from orchestra.pb import autoscaling, core, policy
 
 APPLY: Final = "application/apply-patch+yaml"
-# The store's name for each media type of a patch, except for server-side apply.
+# The ObjectStore's name for each media type of a patch, except for server-side apply.
 PATCH_TYPES: Final = {
     "application/json-patch+json": "json",
     "application/merge-patch+json": "merge",
@@ -138,8 +138,8 @@ class WriteHandlers:
                 why = "Forbidden: may not be specified for non-apply patch"
                 raise invalid_options("PatchOptions", "force", why, "FieldValueForbidden")
             if len(await call.read_body()) > SMALL_BODY_BYTES:
-                # The store checks a patch only against the highest limit of any kind on the number of values.
-                # Check it against this kind's limit here.
+                # The store limits the number of fields and list items in a patch, but only to the highest
+                # limit of any kind. Check the patch against this kind's limit here.
                 await call.decode_body(check_patch_json)
             patched = await self._objects.patch(
                 *object_key,
@@ -213,6 +213,7 @@ class WriteHandlers:
             raise BadRequest("a delete of a collection takes no continue token")
         # The deleted objects are kept serialized, which takes a fifth of the memory.
         items: list[bytes] = []
+        # The current revision of the key-value store that underlies the ObjectStore.
         revision = self._objects.store.revision
         await self._objects.delete_collection(
             kind,
@@ -223,7 +224,7 @@ class WriteHandlers:
             **selector_arguments(call),
         )
         for first in range(0, len(items), _DELETED_BATCH_SIZE):
-            # Let other tasks run if long responses have used up their time in this event loop iteration.
+            # Long responses share a time budget per iteration of the event loop. This waits if it is spent.
             await yield_if_due(for_response=True)
             part = slice(first, first + _DELETED_BATCH_SIZE)
             # `kind.message` is the kind's protobuf class.
@@ -310,6 +311,7 @@ class WriteHandlers:
             resource_version=metadata.resourceVersion,
             dry_run=dry_run,
             write_options=write_options,
+            # True for `pods/binding`, and false for the legacy resource `bindings`.
             is_subresource=bool(call.target.subresource),
         )
         return call.object_response(success_status(201), 201, STATUS, response_format)
@@ -330,6 +332,7 @@ def parse_write_options(call: RestCall, options_kind: str) -> WriteOptions:
         manager = "".join(filter(str.isprintable, program)) or "unknown"
     validation = call.field_validation(options_kind)
     parameters = tuple((each, call.query.text(each)) for each in _WEBHOOK_PARAMETERS if each in call.query)
+    # The same as `call.resource`, but None if the route has no stored resource.
     resource = call.route.resource
     # Terraform is not shown the annotations that Orchestra adds, so its updates must not remove them.
     hidden = hidden_annotations(call.request.header("user-agent"), resource.kind) if resource else ()

@@ -2,7 +2,7 @@
 
 `importlib.util.LazyLoader` cannot do this, because a plain `import` statement makes it load the module.
 
-The programs are the master, which is the control plane, and the agent, which runs on each node.
+The programs are the command-line client, the master (the control plane), and the agent on each node.
 """
 
 import re
@@ -43,7 +43,7 @@ def defer_aiohttp_client() -> None:
 def _defer(spec: ModuleSpec, preset_attributes: dict[str, str]) -> None:
     """Puts a placeholder into `sys.modules`, which has only the attributes in `preset_attributes`.
 
-    The module's code runs at the first access to any other attribute.
+    The module's code runs at the first access to any other attribute, except to a submodule of a package.
     """
     loader = spec.loader
     if loader is None:

@@ -1,8 +1,8 @@
 """Connects the user's terminal to a process in a container, for `exec`, `attach`, `run` and `debug`.
 
 An `Exchange` is the API client's bidirectional stream with that process: it takes input and window sizes, and
-yields output. Its `end` closes the process's standard input. A piece of output has `data`, from standard
-output or from the terminal, and `stderr`.
+yields output. Its method `end` closes the process's standard input. A piece of output has `data`, from
+standard output or from the terminal, and `stderr`.
 """
 
 import asyncio
@@ -40,7 +40,7 @@ async def read_input(fd: int) -> AsyncIterator[bytes]:
 
 
 async def _read(fd: int) -> bytes:
-    """Waits for input and reads it, in a thread where the event loop cannot wait for the file descriptor.
+    """Waits for input and reads it. It uses a thread if the event loop cannot wait for the file descriptor.
 
     epoll rejects regular files. kqueue misses their end, and rejects /dev/tty. Windows cannot wait for
     standard input at all.

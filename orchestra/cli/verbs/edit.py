@@ -231,9 +231,11 @@ def _save_copy(path: Path) -> Path:
 
 
 async def _edit(session: Session) -> int:
+    # Prints a line for each object that is edited.
     changes = ChangePrinter(session)
     if not session.arguments and not session.options.filename:
         raise UsageError("must specify the resource to edit: TYPE NAME, TYPE/NAME or -f FILE")
+    # Fetches the objects that the command line names.
     found = await find(session, custom=True)
     with tempfile.TemporaryDirectory(prefix="orchestra-edit-") as folder:
         for obj in found.objects:

@@ -61,7 +61,7 @@ async def _find_workloads(
     """
     if not session.arguments and not session.options.filename:
         raise UsageError("required resource not specified")
-    # A kind without names selects all its objects.
+    # A TYPE argument without a NAME selects all objects of that kind.
     found = await find(session, need_names=False)
     for obj in found.objects:
         if kind_of(obj) not in kinds:
@@ -246,8 +246,9 @@ async def _roll_back(session: Session, changes: ChangePrinter, obj: "RevisionedO
         text = _describe_template(template, "", session.now_ns())
         session.write(f"{object_name(obj)} {text}")
         return
-    # `fill_required=False` keeps unset fields out of the JSON. A Deployment gets back nearly all annotations
-    # of the old revision, and other workloads only its change cause.
+    # `fill_required=False` keeps unset fields out of the JSON. A Deployment gets back the annotations of the
+    # old ReplicaSet, except bookkeeping such as the revision number. Other workloads get back only the
+    # annotation with the change cause.
     patch = [
         {"op": "test", "path": "/metadata/uid", "value": obj.metadata.uid},
         {"op": "replace", "path": "/spec/template", "value": to_json(template, fill_required=False)},

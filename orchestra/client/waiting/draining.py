@@ -4,8 +4,8 @@ Unlike kubectl, it can also wait for replacements: it does not evict a workload'
 pod is starting, and it ends only when each workload has as many ready pods as before.
 
 Finally it waits for the node's replicated volumes, which are node-local PersistentVolumes that are regularly
-copied to another node. Their "last copies" are made after their pods have stopped. A "master" is a control
-plane server.
+copied to another node. A volume's "last copy" is the copy of its data that is made after its pods have
+stopped. A "master" is a control plane server.
 """
 
 import asyncio
@@ -47,7 +47,7 @@ Say = Callable[[str], None]
 _CONCURRENT_REQUESTS_MAX: Final = 16
 # The minimum and the maximum of the back-off between attempts to evict a pod.
 _RETRY_MS: Final = (100, 2000)
-# The reason to wait for a workload, until it has been read.
+# The reason that is shown for a workload before its replacement pods have first been checked.
 _NOT_CHECKED_YET: Final = "its new pods may not be ready yet"
 # kubectl's reasons for refusing a drain.
 DAEMONS: Final = "DaemonSet-managed Pods (use --ignore-daemonsets to ignore)"
@@ -207,6 +207,7 @@ class _Evictions:
             async with asyncio.timeout_at(self._replacements_deadline):
                 # The result is the workload's last state, or None if its controller has been deleted.
                 workload = await tracked.reader.until(is_over)
+            # `unschedulable_message` describes a pod that cannot be scheduled, and is "" if there is none.
             why = (
                 workload.unschedulable_message
                 if workload is not None and workload.has_fewer_ready_pods(before)

@@ -24,7 +24,7 @@ NAMESPACE = "kube-system"
 NAME = "node-demand"
 # The value of this annotation is "STAGE since TIME", with one of the three stages below.
 STAGE_ANNOTATION: Final = "orchestra.dev/scale-down"
-# The node is cordoned and its pods are evicted. A pending pod that needs the node still cancels this.
+# The node is cordoned and its pods are being evicted. A pending pod that needs the node cancels the removal.
 DRAINING: Final = "draining"
 # The provider has been asked to remove the node.
 REMOVING: Final = "removing"

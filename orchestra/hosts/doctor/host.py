@@ -86,6 +86,7 @@ def _architecture_findings(facts: MachineFacts) -> Iterator[Finding]:
 
 
 def _cgroup_findings(facts: MachineFacts) -> Iterator[Finding]:
+    # `facts.controllers` has the available cgroup controllers.
     missing = [name for name in ("cpu", "memory", "pids") if name not in facts.controllers]
     if len(missing) == 3:
         yield Finding(
@@ -171,6 +172,7 @@ def _data_disk_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterato
             yield finding
         elif disk.free_bytes < _DATA_BYTES_RECOMMENDED:
             yield _low_space_finding(disk, is_fatal=False)
+    # A disk's `options` has the type of its file system as well as its mount options.
     if MASTER in disks and "tmpfs" in disks[MASTER].options:
         problem = f"{purpose.data_dir(MASTER)} is in memory, so the master loses its store at each reboot"
         yield Finding(problem, "mount a disk there", is_fatal=False)

@@ -1,7 +1,7 @@
 """Parses and matches the patterns of a .dockerignore, which resemble git's but follow other rules.
 
 `folders.py` uses it to choose the files of an image. `dockerfiles.py` passes the patterns to a "builder":
-docker, podman or buildah.
+docker, podman or buildah. An "exception" is a pattern that begins with `!`, and includes paths again.
 
 Source: Docker's manual, "Build context"; Go's filepath.Match; the behaviour of moby/patternmatcher.
 """
@@ -23,11 +23,11 @@ _TOKEN: Final = re.compile(rf"\*\*/?|\[\^?(?:{_RANGE.pattern})+\]|\\.|.")
 
 
 class DockerIgnore:
-    """The patterns of one file. Raises: BuildError, OSError."""
+    """The patterns of one file. The constructor reads the file, and raises BuildError or OSError."""
 
     def __init__(self, file: Path) -> None:
         self.file = file
-        # The normalized patterns, which every builder reads alike. An exception begins with `!`.
+        # The normalized patterns, which every builder reads alike. An exception keeps its `!`.
         self.patterns: list[str] = []
         # The regular expression of each pattern, and whether a match means that the path is ignored.
         self._rules: list[tuple[re.Pattern[str], bool]] = []
@@ -63,7 +63,9 @@ def _compiled(pattern: str, *, is_exception: bool) -> re.Pattern[str]:
         token = found[0]
         rest = pattern[found.end() :]
         if token.startswith("**"):
-            # Docker reads `a/**.key` as `a/**/.key`. A user who ignores that pattern surely means `a/b.key`
+            # With `is_any`, `**` matches any characters, and otherwise only whole folders. `is_suffix` means
+            # that the pattern is `**` followed by plain text, such as `**.key`.
+            # Docker reads `a/**.key` as `a/**/.key`. A user who writes that pattern surely means `a/b.key`
             # too, so here it matches more. An exception keeps Docker's narrow meaning.
             is_suffix = not found.start() and not re.search(r"[][*?\\]", rest)
             is_any = not rest or (token == "**" and (is_suffix or not is_exception))

@@ -2,7 +2,8 @@
 
 The ranges for pods, Services and load balancers, and the DNS domain, are stored in the ServiceCIDR named
 `kubernetes`. `run.py` creates one `MasterNetwork` in each process of a master. The master also reserves the
-ranges on its machine (`machine_networks.py`), so that other clusters there choose different ranges.
+pod and Service ranges on its machine, so that other clusters there choose different ones. A reservation is
+an abstract Unix socket whose name has the range and identifies the cluster (`machine_networks.py`).
 
 The range for load balancers is called the "pool", and is in the ServiceCIDR's annotation POOL. `MasterKeys`
 has the master's keys and its TLS certificate.
@@ -59,17 +60,17 @@ class MasterNetwork:
     """
 
     def __init__(self, objects: ObjectStore, settings: MasterSettings, keys: MasterKeys) -> None:
-        # `guarded` sets the conditions that are added to each write, such as that this master is the leader.
-        # There are none, because any master may store the ranges.
+        # `guarded` returns a store that adds the given conditions to each write, such as that this master is
+        # the leader. None are given here, because any master may store the ranges.
         self._objects = objects.guarded(())
         self._settings = settings
         self._keys = keys
         self._reservations = machine_networks.Reservations()
         self._is_initialized = False
         self.ranges = ClusterRanges()
-        # The name for reservations until the ranges are stored. Masters that found a cluster together share
-        # it, so that they do not avoid each other's ranges. They have the same list of initial masters, or of
-        # etcd's addresses.
+        # The name for reservations until the ranges are stored. Masters that start a new cluster together
+        # share it, so that they do not avoid each other's ranges. It is derived from what they have in
+        # common: the list of initial masters, or of etcd's addresses.
         shared = sorted(settings.initial_cluster.values()) or sorted(settings.etcd) or os.urandom(16).hex()
         self._provisional_name = _PROVISIONAL_PREFIX + hashlib.sha256(str(shared).encode()).hexdigest()[:12]
 
@@ -78,7 +79,10 @@ class MasterNetwork:
         self._reservations.close()
 
     def own_addresses(self) -> list[str]:
-        """Returns the machine's addresses, except virtual IPs and those in the cluster's own ranges."""
+        """Returns the machine's addresses, except virtual IPs and those in the cluster's own ranges.
+
+        A virtual IP is a floating address, which is assigned to one ready master at a time.
+        """
         cluster_blocks = (*self.ranges.pods, *self.ranges.services, *pool_networks(self.ranges.pool))
         permanent = (each for each in machine_addresses() if each not in self._settings.virtual_ips)
         return [each for each in permanent if not any(ip_address(each) in block for block in cluster_blocks)]
@@ -131,7 +135,7 @@ class MasterNetwork:
         await informer.run()
 
     def update(self, ranges: ClusterRanges) -> None:
-        """Sets the cluster's ranges, and adds the Service `kubernetes` to this master's certificate."""
+        """Sets the ranges, and puts the names and IPs of the Service `kubernetes` into the certificate."""
         if ranges != self.ranges:
             self.ranges = ranges
             self._keys.set_service_hosts(_service_hosts(ranges))
@@ -145,8 +149,8 @@ class MasterNetwork:
         if not ip_problem(host):
             own.insert(0, host)
             routes.append(machine_networks.KernelRoute(ip_network(host), "the master's address"))
-        # The primary IP family must be that of the master's address, for the Service `kubernetes`. If that is
-        # IPv6 and the machine has IPv4 too, the cluster is dual-stack.
+        # The primary IP family must be that of the master's address, which is an endpoint of the Service
+        # `kubernetes`. If that family is IPv6 and the machine has IPv4 too, the cluster is dual-stack.
         versions = [4]
         if own and ":" in own[0]:
             versions = list(dict.fromkeys(ip_address(each).version for each in own))
@@ -186,7 +190,7 @@ class MasterNetwork:
         own = new.metadata.uid[-12:]
         blocks = (*ranges.pods, *ranges.services)
         self._reservations.hold(own, blocks)
-        # Only routes without a gateway count. Another one may be an agent's route to another node's pods.
+        # Routes with a gateway do not count, since they may be an agent's routes to other nodes' pods.
         if why := range_choice.describe_overlap(
             ranges, [each for each in machine_networks.routes() if each.is_direct]
         ):

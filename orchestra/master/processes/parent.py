@@ -2,7 +2,8 @@
 
 The parent keeps the store and the listening socket. It starts one child for the control plane (scheduler,
 controllers and agents' sessions) and some for the API, restarts them when they fail, and hands each accepted
-connection to one of them. It talks to each child over a link (`link.py`).
+connection to one of them. It talks to each child over a link (`link.py`). A master may split only after its
+cluster has grown. Its control plane then runs in this process until the child for it is ready.
 
 Every EXCHANGE_SECONDS it calls each child's `exchange`. That call is a heartbeat, delivers the `MasterState`,
 and shares the `Charges`: how many requests each API caller has made, and how many streaming calls (`streams`)
@@ -10,8 +11,8 @@ it has open. So a caller's limits hold for the whole master and not for each pro
 raises StoreUnavailable once that link is lost.
 
 The masters elect one of themselves as the leader, which runs the control plane. A term is one period of
-leadership of this master. Its guards are the comparisons that make the store reject a write after the term
-has ended.
+leadership of this master. A term's `guards` are the comparisons that make the store reject a write after the
+term has ended.
 
 `MasterParts` has this process's components. Its `live` holds the current, reloadable settings, and its
 "actors" are the statuses of supervised tasks. Its `backend` has the store, the election, and the `names` and
@@ -114,6 +115,7 @@ class Parent:
         parts = self._parts
         gate = self._backend.gate
         log.info("this master runs as several processes", processes=",".join((STORE, *self._names)))
+        # Adds the tasks that run the children to the statuses that `parts.actors()` returns.
         parts.extra_actors = self._tasks.status
         parts.server.all_metrics = self._all_metrics
         # From now on, collect this process's own charges, so that they can be sent to the children.
@@ -151,7 +153,8 @@ class Parent:
         link = ProcessLink()
         service = link.service = ParentService(self._parts, self, link, self._revision)
         async with run_child(name, link, self._revision_descriptor) as process:
-            # Flush the pending charges to the other children first, or the new child would count them twice.
+            # The new child begins with the count of all open streams. This process's new charges go to the
+            # other children first, or the new child would get the streams among them a second time.
             self._distribute_charges(Charges(), None)
             process.pending_charges.add_streams(self._backend.gate.usage.streams)
             self._processes[name] = process
@@ -165,13 +168,15 @@ class Parent:
                 raise
             finally:
                 del self._processes[name]
-                # The child's streams have ended with it, so they no longer count against their callers.
+                # The child's streams have ended with it, so they are subtracted (-1) from the callers'
+                # counts.
                 closed = Charges()
                 closed.add_streams(process.open_streams.streams, -1)
                 self._distribute_charges(closed, None)
 
     async def _serve_child(self, process: ChildProcess, service: ParentService) -> None:
         """Puts a child into service once it is ready, and then calls its `exchange` periodically."""
+        # A future with the address at which the child's control plane accepts calls, or "" for an API child.
         address = await service.is_ready
         log.info("a process is ready", name=process.name, pid=process.pid)
         process.link.notify("update_settings", self._parts.live.value)
@@ -248,7 +253,7 @@ class Parent:
                 break
             self._last_assigned_term = term
             self._is_term_used_locally = False
-            # A write of the leader's key ends the term, and the election then begins the next one.
+            # A write to the election's entry in the store ends the term, and the election begins the next.
             try:
                 await self._backend.store.txn(Txn(term.guards, [Put(LEADER_KEY, b"", ignore_value=True)]))
             except StoreUnavailable as error:
@@ -260,7 +265,7 @@ class Parent:
         return term
 
     async def _lead(self) -> None:
-        """In every term, runs the leader's tasks that need the Raft member: health checks and backups."""
+        """In every term, runs the health checks and backups, which need the Raft member in this process."""
         parts = self._parts
         with contextlib.suppress(StoreUnavailable):
             while True:
@@ -271,7 +276,7 @@ class Parent:
                 )
                 async with Supervisor("leader") as tasks:
                     tasks.start("events", recorder.run)
-                    # Starts the health checks and the backups, which get their data from `self.parts`.
+                    # Starts the health checks and the backups, which get their data from the method `parts`.
                     self._backend.lead(tasks, recorder, self)
                     # The first task, "events", is left out: the control plane reports a task of that name.
                     parts.extra_actors = lambda: (*self._tasks.status(), *tasks.status()[1:])
@@ -331,6 +336,7 @@ class Parent:
             cluster_id=backend.cluster_id(),
             addresses=backend.addresses(),
             names=backend.names(),
+            # The masters as members of the store's Raft group.
             members=backend.members.list_members(),
             disk_bytes_written=backend.disk_bytes_written,
             # The cluster's address ranges for pods and Services.
@@ -382,7 +388,7 @@ class Parent:
                 process.pending_charges.add(charges)
 
     async def _wait_for_children_keys(self, version: int) -> None:
-        """Waits until every child uses a version of the cluster's keys. Later children start with it."""
+        """Waits until every running child uses at least this version of the cluster's keys."""
         for process in tuple(self._processes.values()):
             service = process.link.service
             assert isinstance(service, ParentService)

@@ -31,12 +31,13 @@ DEVICES_ANNOTATION = "orchestra.dev/devices"
 # A pod annotation for containers that run on the node's own files instead of an image. With the value `live`,
 # they also see the changes that the node makes to those files later.
 NODE_FILES = "orchestra.dev/node-files"
-# Admission permanently adds this annotation to a pod whose namespace enforces a Pod Security level.
+# Admission permanently adds this annotation to a pod whose namespace enforces the Pod Security level
+# `baseline` or `restricted`. The value is that level.
 CONFINED = "orchestra.dev/pod-security"
 
 
 def is_confined(pod: core.Pod) -> bool:
-    """Whether Pod Security applies to the pod, so that it must not reach its node's files or network."""
+    """Whether the pod has the annotation CONFINED, so that it must not reach its node's files or network."""
     return CONFINED in pod.metadata.annotations
 
 

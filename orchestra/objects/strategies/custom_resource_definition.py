@@ -1,12 +1,12 @@
 """The API strategy for CustomResourceDefinition: its rules for writes, and how it is printed.
 
 A CustomResourceDefinition adds a kind to the API, with its names, versions and schemas. The base class in
-`strategy.py` documents each attribute and hook of a strategy.
+`strategy.py` documents each attribute and method of a strategy.
 
 `errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
 Syntax checks, such as those in `names`, return an error message, or None if the text is valid. The functions
 `check_*` that take a single value add its error to `errors`, and return whether it is valid. `with_paths`
-yields each item of a list after its field path.
+yields a pair (field path, item) for each item of a list.
 """
 
 import re
@@ -36,8 +36,9 @@ _APPROVAL_ANNOTATION = "api-approved.kubernetes.io"
 _COLUMN_TYPES = ("boolean", "date", "integer", "number", "string")
 _COLUMN_FORMATS = ("byte", "date", "date-time", "double", "float", "int32", "int64", "password")
 _WARNING_LENGTH_MAX = 256
-# If all versions have the same value for one of these fields, Kubernetes' internal type moves it up into
-# `spec`, and errors are reported there. This maps a field's name in a version to its name in that spec.
+# Kubernetes validates a definition after converting it to an internal Go type. If all versions have the same
+# value for one of these fields, that type moves it up into `spec`, and errors are reported there. This maps a
+# field's name in a version to its name in that spec.
 _HOISTED_FIELDS = {
     "schema": "validation",
     "subresources": "subresources",
@@ -54,8 +55,8 @@ class CustomResourceDefinitionStrategy(Strategy[Definition]):
     update_requires_resource_version = True
     # A write of the status subresource changes no metadata.
     metadata_writable_via_status = ()
-    # An object may contain more JSON values than one of another kind: schemas are stored as text, so each
-    # value costs little.
+    # A definition may contain more JSON values than an object of most other kinds: its schemas are stored as
+    # text, so each value costs little.
     values_max = DOCUMENT_VALUES_MAX
     columns = ("NAME", "CREATED AT")
     docs = DEFINITION_DOCS

@@ -1,7 +1,7 @@
 """The API strategy for PersistentVolumeClaim: its rules for writes, and how it is printed.
 
 A PersistentVolumeClaim is a request for storage, which pods refer to in their volumes. The base class in
-`strategy.py` documents each attribute and hook of a strategy.
+`strategy.py` documents each attribute and method of a strategy.
 
 A violation that is added to `errors.lenient` rejects only writes through the Kubernetes REST API. Other
 writes, such as those through Orchestra's gRPC API, are stored with a warning, because the earlier release
@@ -74,7 +74,11 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
     def prepare_update(
         self, new: storage.PersistentVolumeClaim, old: storage.PersistentVolumeClaim, now_ns: int
     ) -> None:
-        """Keeps volumeName and storageClassName if the update omits them. The cluster may have set them."""
+        """Keeps volumeName and storageClassName if the update omits them. The cluster may have set them.
+
+        `validate_before_defaults` reports the omission of a value. That rejects a write through the REST API,
+        and is a warning for other writes.
+        """
         for field in ("volumeName", "storageClassName"):
             if old.spec.HasField(field) and not new.spec.HasField(field):
                 setattr(new.spec, field, getattr(old.spec, field))

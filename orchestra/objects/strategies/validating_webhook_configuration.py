@@ -1,7 +1,7 @@
 """The API strategy for ValidatingWebhookConfiguration: its rules for writes, and how it is printed.
 
 A ValidatingWebhookConfiguration lists admission webhooks that decide whether a write is allowed. The base
-class in `strategy.py` documents each attribute and hook of a strategy.
+class in `strategy.py` documents each attribute and method of a strategy.
 """
 
 from collections.abc import Sequence

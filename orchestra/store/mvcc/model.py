@@ -21,7 +21,7 @@ class KeyValue:
     # The store's revisions at which the key was created, and last changed.
     create_revision: int
     mod_revision: int
-    # The number of writes since the key was created. 0 in the record of a deletion.
+    # The number of writes since the key was created. 0 if this KeyValue stands for the key's deletion.
     version: int
     # The id of the lease that the key is attached to, or 0.
     lease: int = 0
@@ -92,7 +92,7 @@ class Range:
     revision: int = 0
     keys_only: bool = False
     count_only: bool = False
-    # Read this member's possibly stale state, without asking the Raft leader. Ignored within a transaction.
+    # Read the local, possibly stale state, without asking the Raft leader. Ignored within a transaction.
     serializable: bool = False
     sort_order: SortOrder = SortOrder.NONE
     sort_target: SortTarget = SortTarget.KEY

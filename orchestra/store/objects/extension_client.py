@@ -1,8 +1,8 @@
 """The client for servers that extend the API: admission webhooks, conversion webhooks and aggregated servers.
 
-This module does no network I/O itself. A master attaches an `ExtensionTransport` from
-`api/requests/outbound`, which resolves a Service to its pods and reaches them through the agents of their
-nodes.
+This module does no network I/O itself. A master (a control plane server) attaches an `ExtensionTransport`
+from `api/requests/outbound`, which resolves a Service to its pods and reaches them through the agents
+(Orchestra's kubelets) of their nodes.
 
 Orchestra can scale an idle workload to zero, and starts it again when a request arrives. Such a workload is
 "asleep". Periodic background calls, such as availability checks, are marked as "routine" so that they do not

@@ -1,10 +1,12 @@
 """Connects pods to the node's pod network, and forwards their hostPorts.
 
-A pod's link is the veth pair between its network namespace and the node. `pods/sandboxes` calls `PodLinks`
-when a pod starts and ends. `routing/node_routes.py` calls it to replace links that something has deleted.
+A pod's link is the veth pair between its network namespace and the node, and its device is the node's end of
+that pair. `pods/sandboxes` calls `PodLinks` when a pod starts and ends. `routing/node_routes.py` calls it to
+replace links that something has deleted.
 
-A pod number is the offset of a pod's address in the node's pod CIDR. A frontend is an address, protocol and
-port that the nftables rules forward to a target. A master is a control-plane server.
+A pod number is the offset of a pod's address in the node's pod CIDR, and `pod_number_of` returns 0 for an
+address that is not one of this node's pod addresses. A frontend is an address, protocol and port that the
+nftables rules forward to a target. A master is a control-plane server.
 """
 
 import asyncio

@@ -69,11 +69,12 @@ class FrontsReconciler:
         edge = self._edge
         return [
             edge.secrets.informer.subscribe(self._secret_changed),
-            # The Service's endpoints are the nodes that serve the fronts. This signals that they may differ.
+            # The Service's endpoints are the nodes that serve the fronts, and these nodes may have changed.
             edge.front_status_changed.subscribe(lambda fronts: self.queue.add(SERVICE_KEY)),
             # The default ServiceCIDR records the pool of load-balancer addresses.
             edge.context.informers.of(SERVICE_CIDR).subscribe(lambda old, new: self.queue.add(SERVICE_KEY)),
             edge.context.informers.of(SERVICE).subscribe(self._service_changed),
+            # This reports only the Services and EndpointSlices that `front_services` has created.
             *edge.front_services.subscribe(self._own_service_changed),
         ]
 
@@ -98,6 +99,7 @@ class FrontsReconciler:
     def update_table(self) -> None:
         """Puts the fronts and the default certificate into the route table, or removes them."""
         if self._is_needed:
+            # The attribute `certificate` has the chain and the key, as the message for the proxies.
             certificates = [self.default_certificate().certificate]
             # SourceRoutes is all that one owner puts into the table. The older owner wins a conflict, so with
             # the creation time 0, these fronts win over those of any Gateway for the same ports.

@@ -6,9 +6,9 @@ evicts the chosen pods. The command `orchestra why`, which explains why a pod is
 - A "shape" has the fields of a pod that affect scheduling.
 - A set of nodes is a bitmask, in which each node has its own `bit`.
 - The "view" is the scheduler's model of the cluster. Its `count` and a node's `count_pod` add a pod to the
-  totals (sign 1) or subtract it (sign -1). `view.without` subtracts pods for the duration of a block.
-- The "cycle" runs the scheduler's filters on the view. Its `potential_nodes` are those that only other pods
-  can keep a pod off. `fits_beside_pods` runs the filters for capacity, affinity and spread on one node.
+  totals (sign 1) or subtract it (sign -1). `view.without` subtracts pods during a `with` block.
+- The "cycle" runs the scheduler's filters on the view. Its `potential_nodes` are the nodes where evicting
+  pods might help. `fits_beside_pods` runs the filters for capacity, affinity and spread on one node.
 - An "exclusion" is an affinity or spread rule with the nodes that it rules out. Its `counter` counts the pods
   that it selects, which `counter.query` describes. `is_resolvable` says that evicting pods may satisfy it.
 - A "budget" is a PodDisruptionBudget.
@@ -40,7 +40,8 @@ class Occupant:
 
     pod: core.Pod
     shape: PodShape
-    # Whether removing the pod does no harm, because it is terminating anyway or has not been bound.
+    # Whether removing the pod does no harm, because it is terminating anyway, or because the scheduler has
+    # only reserved room for it on the node and has not begun to bind it.
     is_harmless: bool = False
     # The disruption budgets that its eviction would count against.
     budgets: Sequence[policy.PodDisruptionBudget] = ()
@@ -135,7 +136,8 @@ def _select_victims_on_node(
 ) -> Preemption | None:
     """Removes all occupants in a dry run, and then reprieves as many as fit, the most important first.
 
-    Occupants that the pod's required affinity depends on are never victims. The view is unchanged afterwards.
+    If the pod's required affinity would fail without the occupants, those that match it are never victims.
+    The view is unchanged afterwards.
     """
     view = cycle.view
     # A positive weight means affinity, as opposed to anti-affinity. A scope selects the term's pods.

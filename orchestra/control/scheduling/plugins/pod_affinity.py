@@ -3,9 +3,10 @@
 Source: kube-scheduler's InterPodAffinity. See `contract.py` for the plugin interfaces.
 
 A "shape" has the fields of a pod that affect scheduling, and sets of nodes are bitmasks. A term's `scope` is
-its selector and namespaces, `key` is its topology key, and a negative `weight` means anti-affinity. A
-"counter" has the number of matching pods in each topology domain, and its `occupied` is the set of nodes
-whose domain has any. A "placed" pod is bound to a node or assumed on one.
+its selector and namespaces, and `key` is its topology key. Its `weight` is negative for anti-affinity, and is
+1 or -1 if the term is required. A "counter" has the number of matching pods in each topology domain, and its
+`occupied` is the set of nodes whose domain has any. A "placed" pod is bound to a node or assumed on one. The
+`view` has all nodes and placed pods.
 
 `PodQuery(scopes)` counts the pods that are in all of the scopes, and `PodQuery(term=...)` the pods that
 declare that term themselves. An `Exclusion` has the nodes that one rule forbids, and the reason for the
@@ -76,7 +77,8 @@ class InterPodAffinity:
         for term, query in counted:
             by_count = topology.counter(query, term.key).nodes_by_count
             sums = add_to_values(sums, [(count * term.weight, nodes) for count, nodes in by_count.items()])
-        # The lowest and the highest sum among the nodes that have room for the pod.
+        # The candidates have passed the filters, but may be full. These are the lowest and the highest sum
+        # among those that have room for the pod.
         low, high = candidates.value_range(sums) if len(sums) > 1 else (0, 0)
         return map_values(sums, lambda total: MAX_SCORE * (total - low) // (high - low)) if high > low else {}
 

@@ -13,7 +13,7 @@ from orchestra.store.kv.etcd_access import EtcdAccess
 if TYPE_CHECKING:
     from orchestra.pb.etcd_auth_pb2_grpc import AuthAsyncStub
 
-# etcd's errors for a token that is missing, expired, or older than the last change of its users.
+# etcd's errors for a token that is missing, expired, or older than the last change of etcd's users or roles.
 _STALE: Final = (
     "etcdserver: user name is empty",
     "etcdserver: invalid auth token",
@@ -46,7 +46,7 @@ class EtcdLogin:
         return _NEEDS_LEADER + self._token
 
     def invalidate_if_stale(self, details: str) -> bool:
-        """Returns whether an error message means that the token is stale, and if so, schedules a login."""
+        """Returns whether an error message means a stale token. If so, `ensure_logged_in` will replace it."""
         if not self._access.user or not any(error in details for error in _STALE):
             return False
         self._needs_login = True

@@ -2,7 +2,7 @@
 
 `object_watch.py` and `watch_cache.py` call it. The event for a change depends on the watch's selectors: an
 object that begins to match is ADDED, and an object that stops matching is DELETED. The "weight" of a change
-or an event is about its size in bytes.
+or an event is its approximate size in bytes.
 """
 
 from collections import OrderedDict
@@ -19,7 +19,7 @@ ChangeType = Literal["ADDED", "MODIFIED", "DELETED"]
 
 # A batch ends with the revision that brings it to this weight.
 BATCH_BYTES: Final = 128 * 1024
-# The total weight of the events that are cached for other watchers.
+# The limit on the total weight of the events in a `CachingEventFactory`.
 SHARED_BYTES: Final = 1 << 20
 # An event weighs this much more than its stored object.
 EVENT_BYTES: Final = 256

@@ -15,12 +15,13 @@ determines the cost of a write.
 
 `GuardedStore` is the etcd-like key-value store, and its `holds` tells whether comparisons are still true.
 `DefinedKinds` is the cache of the CustomResourceDefinitions. A "pending" write is one that is not committed
-yet. `WritePipeline` tracks those, so that the next patch of the same object need not wait for the commit.
+yet, and has a negative placeholder as its revision. `WritePipeline` tracks pending writes, so that the next
+patch of the same object need not wait for the commit.
 
 In a request, `obj` is the desired object and `old` the stored one, which is None for a create. `existing` is
-`old` where that cannot be None. A "preadmitted" request copies an admitted object, and only needs its commit.
-`write_options.strict` asks for exactly Kubernetes' validation, as the REST API does. `write_options.manager`,
-the field manager, is empty for Orchestra's own controllers.
+`old` where that cannot be None. A "preadmitted" request creates a copy of an already admitted pod of the same
+template, and only needs its commit. `write_options.strict` asks for exactly Kubernetes' validation, as the
+REST API does. `write_options.manager`, the field manager, is empty for Orchestra's own controllers.
 """
 
 import asyncio
@@ -144,17 +145,19 @@ class FieldManagers:
             subresource,
             self._clock.wall_ns() // NS_PER_SECOND,
             lambda api_version: self.form_in_version(kind, api_version),
-            # A write to another subresource ignores the metadata, unless it comes through the REST API.
+            # A write to a subresource other than `scale` ignores the metadata, except through the REST API.
             writes_metadata=write_options.strict or subresource in ("", "scale"),
         )
 
     def form_in_version(self, kind: Kind, api_version: str) -> Resource | None:
-        """Returns the kind's Resource in an API version, or None. It also finds unserved versions of CRDs."""
+        """Returns the kind's Resource in an API version, or None. It also finds unserved versions of CRDs.
+
+        A `Resource` describes one API version of a kind. Its `stored` is the kind as the store has it.
+        """
         if (defined := self._kinds.definition(kind)) is not None:
             return defined.versions.get(api_version)
         group, _, version = api_version.rpartition("/")
         found = self._kinds.find(group, version, kind.plural)
-        # `found.stored` is the kind that this Resource serves.
         return found if found is not None and found.stored is kind else None
 
 
@@ -211,7 +214,8 @@ class WriteChain:
     async def write(self, request: WriteRequest, kv: KeyValue | None = None) -> Written[Any] | WriteConflict:
         """Writes the request's object over the stored entry `kv`, which is None for a create.
 
-        After a WriteConflict, the caller should try again with a new request. Raises: ApiError.
+        After a WriteConflict, the caller should try again with a new request. The conflict's `kv` is the
+        object's entry as last seen, or None if the object does not exist. Raises: ApiError.
         """
         try:
             written = await (
@@ -222,7 +226,7 @@ class WriteChain:
         except PreconditionsOutdated:
             written = WriteConflict(kv)
         except (BadRequest, Forbidden, Invalid, NotFound):
-            # The refusal may be based on a cached namespace, class or policy that has changed since.
+            # The refusal may be based on a cached object, such as a Namespace, that has changed since.
             if not request.preconditions or await self._store.holds(request.precondition_comparisons):
                 raise
             written = WriteConflict(kv)
@@ -304,6 +308,7 @@ class WriteChain:
             await plugin.admit(request)
         if review is not None:
             await review.validate()
+            # `verbs/pod_batches.py` checks this flag, and makes no preadmitted copies of a reviewed pod.
             request.is_reviewed = True
         if is_large:
             await yield_if_due(for_response=True)
@@ -319,7 +324,10 @@ class WriteChain:
         return written
 
     def _default_large(self, request: WriteRequest) -> None:
-        """Sets the defaults and the field managers of a large object. Defaults can multiply its values."""
+        """Sets the defaults and the field managers of a large object.
+
+        The size limits are checked again after defaulting, which can add many values.
+        """
         check_size_limits(request)
         request.set_defaults()
         if not is_crd_or_custom(request.kind):
@@ -490,7 +498,10 @@ async def _mutate_again(plugins: Sequence[Plugin[Any]], request: WriteRequest) -
 
 
 def check_size_limits(request: WriteRequest) -> None:
-    """Refuses an API request that takes an object over its limit on values or on sizes. Raises: ApiError."""
+    """Refuses a write with too many values in all, or too many labels, tolerations or the like.
+
+    Deletes and the writes of Orchestra's own controllers are exempt. Raises: ApiError.
+    """
     kind = request.kind
     new = request.obj
     old = request.old
@@ -538,7 +549,7 @@ def _validate(request: WriteRequest) -> None:
     if refusing:
         kind = request.kind.kind
         if write_options.strict:
-            # Convert the violations to Kubernetes' wording, which those from a custom kind's schema have.
+            # Convert the violations to Kubernetes' wording. Those from a custom kind's schema already use it.
             prefix = "" if request.kind.is_built_in else "metadata"
             worded = (as_in_kubernetes(each) if each.path.startswith(prefix) else each for each in refusing)
             path_of = strategy_of(request.kind).kubernetes_path_translator(request.obj)
