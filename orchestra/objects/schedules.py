@@ -52,7 +52,7 @@ _SEARCH_YEARS = 28
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
-    """The times that five cron fields match, or the multiples of an interval.
+    """The times that five cron fields match, or the multiples of an interval since the epoch.
 
     A schedule with neither fields nor an interval never fires.
 
@@ -102,7 +102,7 @@ class Schedule:
         schedule has a fixed time of day, a time that the clock skips moves to right after the clock change.
         """
         # If `after` is in the first pass of a repeated hour, earlier wall-clock times will occur again. The
-        # offset of the second pass starts the search early enough to find them.
+        # UTC offset of the second pass starts the search early enough to find them.
         offset = datetime.fromtimestamp(after, self.zone).replace(fold=1).utcoffset() or timedelta()
         start = _EPOCH + timedelta(seconds=after) + offset
         for wall_time in CronSim(self.fields, start):

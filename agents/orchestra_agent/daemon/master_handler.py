@@ -63,7 +63,8 @@ class MasterHandler:
         None if they already have.
         """
         parts = self._parts
-        # Applying a batch allocates memory, so the free part is returned to the operating system later.
+        # Applying a batch allocates memory. This sets a timer that returns the process's free memory to the
+        # operating system.
         parts.memory_trimmer.schedule()
         received = orders
         orders = self._shared.unpack(received)

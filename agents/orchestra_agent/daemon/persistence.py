@@ -73,14 +73,18 @@ class Persistence:
             await asyncio.sleep(_SERVICES_INTERVAL_S)
 
     async def _start_without_master(self) -> None:
-        """Starts the stored pods if no master has sent the node's pods within `master_wait_seconds`."""
+        """Starts the stored pods if no master has sent the node's pods within `master_wait_seconds`.
+
+        If a master is connected at that time, or has recently reported that another agent uses this node's
+        name, it waits that long again.
+        """
         session = self.session
         while not session.synced.is_set():
             try:
                 async with asyncio.timeout(self.master_wait_seconds):
                     await session.synced.wait()
             except TimeoutError:
-                # While another agent with this name may be alive, its pods must not run here too.
+                # While another agent with this node's name may be alive, its pods must not run here too.
                 if not session.connected and not session.registration.is_name_contested:
                     self.updates.start_stored()
                     return

@@ -1,4 +1,4 @@
-"""Encrypts the Secrets that a node keeps on its disk, so that a backup or search of that folder shows none.
+"""Encrypts the Secrets among a node's saved objects, so that a backup or search of their folder shows none.
 
 The agent (the node daemon, like the kubelet) saves the objects that its pods need with `local_store.py`,
 which calls this module. The key is on the same disk, since the node has to boot without the control plane. It

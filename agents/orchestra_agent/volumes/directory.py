@@ -6,7 +6,9 @@ DATA_DIR/pods/<namespace>_<name>_<uid>/ contains:
     links/<volume>                a symlink to a volume that outlives the pod
     used/<persistent volume>      an empty marker, from which a restarted agent learns what the pod uses
     secrets/<volume>              a volume with Secrets; on a tmpfs if the agent can mount
-    logs/<container>/<run>.log    logs; `logs` may instead be a symlink, see node_logs.py
+    account/                      the ServiceAccount's token and files, unless they are in the spawner's tmpfs
+    user-ids                      the first host uid of the pod's user namespace, if it has one
+    logs/<container>/<run>.log    logs; `logs` may instead be a symlink, see node_logs.py and `log_offset`
     work/<container>              the working directory, on a node without Linux namespaces
     root/<container>.<run>        a container's writable overlayfs layer
 

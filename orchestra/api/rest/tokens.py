@@ -107,6 +107,7 @@ class _Tokens:
         # A token that a node requests is tied to the node's credential (the token's `holder`), and becomes
         # invalid if that credential is revoked.
         node_credential = caller.credential if caller.user.node else ""
+        # The claims of a token that is bound to a pod include the UID of that pod's Node.
         node = None
         if isinstance(bound, POD.message) and bound.spec.nodeName:
             with contextlib.suppress(NotFound):
@@ -154,7 +155,7 @@ class _Tokens:
         return bound
 
     async def issuer(self, call: RestCall) -> HttpResponse:
-        """Answers with the discovery document or the key set. Without authentication, neither exists."""
+        """Answers with the discovery document or key set. A cluster without authentication has neither."""
         keys = self._gate.keys
         try:
             # This waits for the newest keys, and raises NotSupported if the cluster has no authentication.

@@ -181,8 +181,8 @@ def _end_of(cluster: ReachabilityReader, pod: core.Pod, *, is_source: bool) -> T
     node = cluster.nodes.get(pod.spec.nodeName)
     if not pod.spec.hostNetwork and (not status.podIP or status.podIP != status.hostIP):
         return pod_endpoint(pod)
-    # The ingress proxy's mirror pod (only those have a `mirrored_hash`) is an exception: policies can select
-    # it as a source.
+    # The ingress proxy's mirror pod is an exception: policies can select it as a source. Only mirror pods
+    # have a `mirrored_hash`. `proxy_and_dns_endpoints` yields the proxy's end first.
     if is_source and mirrored_hash(pod) and PROXY_LABELS.items() <= dict(pod.metadata.labels).items():
         return next(proxy_and_dns_endpoints(node or core.Node()), PROXY_ENDPOINT)
     cluster.note(
@@ -191,6 +191,7 @@ def _end_of(cluster: ReachabilityReader, pod: core.Pod, *, is_source: bool) -> T
     addresses = tuple(canonical_address(each.ip) for each in status.hostIPs) or tuple(
         filter(None, [status.hostIP])
     )
+    # The node's name is both the end's `name` and its `node`.
     return TrafficEndpoint(Role.NODE, pod.spec.nodeName, pod.spec.nodeName, addresses, ports=named_ports(pod))
 
 
@@ -234,6 +235,7 @@ def _targets_at_port(end: TrafficEndpoint, port: Port, version: int) -> Iterator
         yield ConnectionTarget(
             end, port.protocol or ("UDP" if end.role is Role.DNS else "TCP"), port.value, version
         )
+    # `end.ports` has the numbers of the end's named ports.
     for (protocol, name), number in end.ports.items():
         if name == port.value and port.protocol in ("", protocol):
             yield ConnectionTarget(end, protocol, number, version)

@@ -129,6 +129,7 @@ async def _change(
     # A strategic merge patch. `before` is both the original and the current state of the three-way diff.
     patch = three_way(type(obj), before, to_json(obj), before)
     if patch and not changes.is_client_dry_run:
+        # Only `set selector` has the flag --resource-version.
         if version := getattr(session.options, "resource_version", ""):
             patch["metadata"] = {"resourceVersion": version}
         # `target_of` returns the object's kind, namespace and name.

@@ -28,7 +28,8 @@ def _action(verb: str, resource: str, namespace: str, name: str, subresource: st
 class SecurityCalls:
     """A base class of Client.
 
-    access_v1.proto describes each call. An open cluster raises NotSupported for most of them.
+    access_v1.proto describes each call, and identity_v1.proto the one of `create_token`. An open cluster
+    raises NotSupported for most of them.
     """
 
     _connection: Connection
@@ -181,7 +182,11 @@ class SecurityCalls:
         return answer
 
     async def security_status(self) -> pb.SecurityStatus:
-        """Returns whether the cluster is secure, and which masters and nodes lack the newest keys."""
+        """Returns whether the cluster is secure, and the progress of a change of its CA or keys.
+
+        The status names the masters that have not confirmed the newest keys, and the nodes that lack the
+        newest CA certificate.
+        """
         return await self._status("Status", pb.SecurityStatusRequest())
 
     async def secure(self, *, close: bool = True, force: bool = False) -> pb.SecurityStatus:
@@ -221,7 +226,8 @@ class SecurityCalls:
     async def join_master(self, name: str, public_key: bytes, *, timeout: float | None = None) -> trust.Trust:
         """Fetches the cluster's keys for a new master, for `orchestra master --join`.
 
-        The result has the CA certificates, and a copy of the secret keys that is encrypted for each master.
+        The result has the CA certificates, and for each master the keyring, encrypted to that master's public
+        key. The keyring has the CAs' private keys and the keys that sign tokens and encrypt Secrets.
         """
         answer: trust.Trust = await self._call_method(
             "Access/JoinMaster", identity.JoinRequest(name=name, public_key=public_key), timeout=timeout

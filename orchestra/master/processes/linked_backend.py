@@ -43,8 +43,9 @@ _DRAFTS_MAX: Final = 64
 
 
 class LinkedTerm:
-    """A LeaderTerm (a period of leadership) that the parent has won, and has assigned to this child.
+    """A LeaderTerm that the parent has won, and has assigned to this child.
 
+    A term is the period in which this master leads, which means that it runs the scheduler and controllers.
     `guards` are the comparisons that make the store reject a write after the term has ended.
     """
 
@@ -120,7 +121,7 @@ class LinkedMembers(Members):
         return await self._change("promote", request)
 
     async def move_leader(self, request: api.MemberRequest) -> api.MembersResponse:
-        """Transfers the leadership."""
+        """Transfers the Raft leadership to the named member, or to any other if none is named."""
         return await self._change("move_leader", request)
 
     def snapshot(self) -> AsyncIterator[bytes]:
@@ -212,7 +213,8 @@ class LinkedUploads(Uploads):
 class LinkedBackend:
     """Implements `StoreBackend`, a master's interface to its store, by forwarding to the parent.
 
-    The parent also runs the store's background tasks. `gate` is the master's access control.
+    The parent also runs the store's background tasks. `store` is a `LinkedStore`, this child's stand-in for
+    the parent's store. `gate` is the master's access control.
     """
 
     def __init__(self, link: ProcessLink, store: Store, gate: Gate, state: MasterState) -> None:

@@ -80,7 +80,8 @@ class RaftCore:
     def step(self, message: Message) -> None:
         """Handles a message from another member. Messages may be late, repeated or reordered.
 
-        Raises: AssertionError if a member has lost entries that it had acknowledged: stop this member then.
+        Raises: AssertionError if the message shows that this member or another has lost entries that it had
+        acknowledged. The caller must then stop this member.
         """
         state = self._state
         if message.to != state.node:
@@ -164,7 +165,7 @@ class RaftCore:
         if state.is_leader:
             raise AssertionError(f"{leader:016x} leads term {state.term}, which this member leads")
         state.election_elapsed = 0
-        # `fast_elections_left` counts the elections with short timeouts after a leader's connection broke.
+        # After the leader's connection broke, `fast_elections_left` more elections use a short timeout.
         if state.role is not RaftRole.FOLLOWER or state.leader != leader or state.fast_elections_left:
             state.fast_elections_left = 0
             become_follower(state, state.term, leader)
@@ -197,7 +198,7 @@ class RaftCore:
         is_active = {node: progress.recent_active for node, progress in state.followers.items()}
         is_active[state.node] = True
         for progress in state.followers.values():
-            # A follower still counts as active for `is_healthy` if it was so in the previous period.
+            # `progress.is_healthy` also accepts activity in the previous period.
             progress.previously_active = progress.recent_active
             progress.recent_active = False
         return vote_result(state.log.configuration, is_active) is True
@@ -406,7 +407,10 @@ class RaftCore:
 
     @property
     def durable(self) -> int:
-        """The index of the last entry on this member's disk. It may be lower than `applied`."""
+        """The index of the last entry on this member's disk.
+
+        It may be lower than `applied`, because a majority can persist an entry before this member does.
+        """
         return self._state.log.durable
 
     @property

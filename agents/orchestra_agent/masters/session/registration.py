@@ -6,7 +6,7 @@ master. `master_session.py` runs it and writes this state, and other parts of th
 
 The lease protects pods that must never run twice, such as those of StatefulSets. Each heartbeat that the
 leader acknowledges renews it. The node stops those pods before its lease ends, and the leader does not
-replace them earlier. It is not a Kubernetes Lease object.
+replace them until the lease has ended. It is not a Kubernetes Lease object.
 
 All times are by CLOCK_BOOTTIME, which counts during a suspend and cannot be set.
 """

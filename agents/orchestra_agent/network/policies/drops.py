@@ -67,7 +67,7 @@ class _TokenBucket:
 
 @dataclass(slots=True)
 class _PodDrops:
-    # The number of packets of each drop that have not been reported yet, in the order of reporting.
+    # The number of unreported packets of each drop. The drop that has waited longest comes first.
     pending: Counter[Drop] = field(default_factory=Counter)
     # When each drop was last reported, if that was less than _REPEAT_S ago.
     reported: dict[Drop, float] = field(default_factory=dict)

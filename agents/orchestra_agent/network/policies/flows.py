@@ -54,7 +54,7 @@ class FlowChecker:
         self._allows = lru_cache(4096)(self._decide)
 
     def forbids(self, flow: ConntrackEntry) -> bool:
-        """Returns whether a policy forbids a flow."""
+        """Returns whether a policy forbids a flow. `flow.client` is the source of its first packet."""
         # The server is the source of the replies, which is the destination after DNAT. But the node's DNS
         # server is reached by DNAT to some other port, and policies still treat that as port 53.
         is_dns = flow.reply_source.host == self._dns_address and flow.original_destination.port == DNS_PORT
@@ -86,14 +86,18 @@ class FlowChecker:
 
 @netns.in_pod_network
 def find_forbidden(layout: NetworkLayout, model: PolicyTableModel) -> list[ConntrackEntry]:
-    """Returns the flows that seem forbidden. Another thread may change the model meanwhile."""
+    """Returns the flows that seem forbidden.
+
+    Another thread may change the model meanwhile, so `end_forbidden` checks each of them again.
+    """
     checker = FlowChecker(layout, model)
     forbidden = []
     with Netlink(NETFILTER) as kernel:
         for family in layout.families:
             for body in conntrack.dump_entries(kernel, family_of(family.gateway)):
-                # An entry begins with the tuples of its two directions, which have the same length. Search
-                # after them, because their addresses could contain any bytes.
+                # After a header of four bytes, an entry has the tuples of its two directions. They have the
+                # same length, which is in the first two bytes of each. Search after them, because their
+                # addresses could contain any bytes.
                 tuple_bytes = int.from_bytes(body[4:6], sys.byteorder)
                 if body.find(_TIME_WAIT, 2 * tuple_bytes) < 0:
                     flow = conntrack.decode_entry(body)

@@ -14,9 +14,11 @@ the live data that pods mount, and the others have copies and snapshots. The ver
     CHECK, LOOK     fail if the data folder is missing, or report whether it exists
 
 A transfer is a stream of messages called "frames". It is received into a folder called the "draft", which
-then becomes the command's `target`. A result's `kept` means that the `target` folder exists, or for LOOK that
-the data folder exists. `home.hashes` is the file with a folder's cached block hashes, by which a transfer
-skips unchanged blocks.
+then becomes the command's `target`. `home.hashes` is the file with a folder's cached block hashes, by which a
+transfer skips unchanged blocks.
+
+In the result of INSTALL, RETIRE and REMOVE, `kept` means that the `target` folder exists, and in that of LOOK
+that the data folder exists. `removed` means that REMOVE has found something to remove.
 """
 
 import contextlib
@@ -40,8 +42,9 @@ def run_command(
 ) -> CopyResult:
     """Runs a command on the volume whose directory is `path`. Raises: OrchestraError, OSError.
 
-    `frames` connects to the other side of a transfer. `pause` pauses the volume's pods. `thresholds` are the
-    free bytes and inodes below which the node evicts pods. A received copy must leave that much free.
+    `frames` connects to the other side of a transfer. `pause` returns a context manager that pauses the
+    volume's pods. `thresholds` are the free bytes and inodes below which the node evicts pods. A received
+    copy must leave that much free.
     """
     if command.verb == CopyCommand.LOOK:
         return CopyResult(kept=(path / DATA_FOLDER).is_dir())
@@ -100,6 +103,7 @@ def _receive(command: CopyCommand, home: VolumeHome, frames: FrameStream) -> Non
         raise
     if command.target:
         home.commit_draft(command.target)
+    # The sender compares this checksum of the copy with its own.
     frames.send(end=checksum)
 
 

@@ -2,9 +2,9 @@
 
 grpcio has one timeout for all connections of a server. But a node agent that stops responding must be
 detected within seconds, while a user's program may pause for minutes. So GrpcioServer configures grpcio to
-ping often and wait long, and this module closes the connections that are overdue. grpcio does not expose its
-sockets, so they are found among the process's file descriptors, and the kernel reports when each socket last
-received data.
+ping often and wait long, and this module closes a connection that has been silent for longer than its own
+ping interval plus timeout. grpcio does not expose its sockets, so they are found among the process's file
+descriptors, and the kernel reports when each socket last received data.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ _RECHECK_SECONDS: Final = 5.0
 
 
 class _Connection:
-    """A connection with open streaming calls. Its timer runs until `stop` or until the peer is overdue."""
+    """A connection with open streaming calls. Its timer runs until `stop` or until the connection ends."""
 
     def __init__(self, descriptor: int, peer: SocketAddress, keepalive: Keepalive) -> None:
         self._descriptor = descriptor
@@ -42,6 +42,7 @@ class _Connection:
         # means that grpcio has closed the connection. Its calls are ending then.
         with contextlib.suppress(OSError), duplicate(self._descriptor) as connected:
             if socket_address_of(connected.getpeername()) != self._peer:
+                # The connection is closed, and its descriptor's number has been reused.
                 return
             info = connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
             (silent_ms,) = _TCP_INFO.unpack(info)
@@ -72,6 +73,7 @@ class KeepaliveMonitor:
         peer = socket_address_of((host.strip("[]"), int(port)))
         key = peer, keepalive
         if key not in self._connections:
+            # If the socket is not found, the descriptor -1 makes the first check end with an OSError.
             descriptor = next((each.descriptor for each in tcp_connections() if each.peer == peer), -1)
             self._connections[key] = _Connection(descriptor, peer, keepalive)
         connection = self._connections[key]

@@ -80,7 +80,7 @@ class LoadBalancersReconciler:
         # The ranges of the pool and of the former pool, each as its first and its last address.
         self._spans: list[Span] = []
         self._former_spans: list[Span] = []
-        # The address that was assigned last, by IP version.
+        # The address that was assigned last, by IP version. The search for a free one continues from there.
         self._last_assigned: dict[int, Address] = {}
         # The Services that lack an address, each with the reason that its last event reported.
         self._pending: dict[Key, str] = {}
@@ -142,7 +142,7 @@ class LoadBalancersReconciler:
         """Describes the other object that uses an address. Returns "" if the Service may have the address.
 
         A Service that already has the address loses it only to another Service that also has it in its
-        status. Of these two, the Service that was written earlier keeps it.
+        status. Of these two, the Service with the lower resourceVersion keeps it.
         """
         text = str(address)
         has_address = address in ingress_addresses(service)

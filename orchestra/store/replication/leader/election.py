@@ -7,6 +7,9 @@ interfaces that masters use with either type of store. Keys, comparisons and tra
 Once its master has called `won`, a member writes its name to LEADER_KEY whenever it becomes the Raft leader.
 All writes of that master's controllers have the precondition ("guard") that the key still has the revision of
 that write. So the store refuses them as soon as the next leader has written its own name.
+
+A "Raft term" is a term of the Raft algorithm. A master's "term" (`MemberTerm`) is the period from that write
+until the master loses the Raft leadership or the key changes. It lies within one Raft term.
 """
 
 import asyncio
@@ -65,7 +68,7 @@ class ElectionMember(Protocol):
         ...
 
     async def propose_once(self, command: bytes) -> CommandResult:
-        """Proposes an encoded command to Raft, in the current term only. Raises: StoreUnavailable."""
+        """Proposes an encoded command, in the current Raft term only. Raises: StoreUnavailable."""
         ...
 
 
@@ -75,7 +78,7 @@ class MemberTerm:
     def __init__(self, raft_term: int, revision: int) -> None:
         # The Raft term in which this master was elected.
         self.raft_term = raft_term
-        # The store's revision at which it wrote LEADER_KEY.
+        # The store's revision at which this master wrote LEADER_KEY.
         self.revision = revision
         self._over = asyncio.Event()
 
@@ -102,7 +105,7 @@ class MemberElection:
         watch: Callable[[asyncio.Task[None]], None],
         rng: random.Random | None = None,
     ) -> None:
-        """Creates the election. It passes its background task to `watch`, which handles a failure."""
+        """Creates the election. It passes its background task to `watch`, which handles a crash of it."""
         self._rng = rng
         self._member = member
         self._watch = watch
@@ -209,7 +212,7 @@ class MemberElection:
             self.update()
 
     def fail(self, reason: str) -> None:
-        """Ends the term, and fails all waiters."""
+        """Ends the election and this master's term. `won` and `changed` then raise StoreUnavailable."""
         if self._closed_reason is not None:
             return
         self._closed_reason = reason

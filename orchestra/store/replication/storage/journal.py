@@ -1,8 +1,9 @@
 """The journal: Raft's log on disk, as records in a write-ahead log (`Wal`) that is split into segment files.
 
 A record is a log entry, a hard state (term, vote and commit index), or the "mark" of an installed snapshot
-(its last index and term, and the members there). Records are only appended: an entry that replaces a part of
-Raft's log is written after that part. These invariants hold after every record, and so after any crash:
+(its last index and term, and the Raft members at that index). Records are only appended: an entry that
+replaces a part of Raft's log is written after that part. These invariants hold after every record, and so
+after any crash:
 
 - The hard state's term is at least the term of every entry written so far.
 - The hard state's commit index is that of an entry already written, or of an installed snapshot.
@@ -141,7 +142,7 @@ class Journal:
         self._segment_ends = [0]
 
     def open(self, snapshot: SnapshotMark) -> list[Entry]:
-        """Reads the log, and returns the entries after `snapshot`, from which the state was restored.
+        """Reads the log, and returns the entries after `snapshot`, from which the store's data was restored.
 
         If the log does not reach that snapshot or conflicts with it, the process stopped while it was
         installing the snapshot from the leader. The snapshot then replaces the log.
@@ -151,8 +152,8 @@ class Journal:
         heads = self._read_segment_heads()
         # Replay starts at the last segment that begins before the snapshot's last entry.
         start = max((at for at, head in enumerate(heads) if head.last_index < snapshot.index), default=0)
-        # An earlier segment is not read: the head of the next one has its last index. Replay fills in the
-        # rest.
+        # A segment before `start` is not replayed: its last index is in the head of the next one. `_Replay`
+        # fills in the ends of the segments from `start` on.
         self._segment_ends = [head.last_index for head in heads[1:]] + [0]
         self._segment_ends[start:] = [0] * (len(heads) - start)
         replay = _Replay(self._wal, heads[start], self._segment_ends)
@@ -220,8 +221,8 @@ class Journal:
             return
         prev_index = entries[0].index - 1 if entries else self._last_index
         last = entries[-1].index if entries else self._last_index
-        # A new term has to be written before the entries, but a commit index among them only after them. So
-        # the hard state may be written twice.
+        # A new term has to be written before the entries, but a commit index that points to one of these
+        # entries only after them. So the hard state may be written twice.
         before_entries = HardState(new.term, new.vote, min(new.commit, prev_index))
         records = [] if before_entries == on_disk else [(HARD_STATE, encode_hard_state(before_entries))]
         records += [(ENTRY, encode_entry(entry)) for entry in entries]

@@ -144,6 +144,7 @@ def for_container(config: ProcessConfig, *, own_terminal: bool) -> Stdio:
         return _pipes(stdin=config["stdin"])
     config["env"] = {"TERM": "xterm", **config["env"]}
     if not own_terminal:
+        # With the root "", the terminal comes from the spawner's own /dev/pts.
         return _terminal(rows=0, columns=0, root="")
     # This tells the forked child to call `use_own_terminal` once it is in the container's root directory.
     config["own_terminal"] = True
@@ -184,7 +185,7 @@ def receive_terminal(fd: int) -> tuple[int, list[int]]:
         except OSError:
             masters = []
     if not masters:
-        # The start has failed before that step.
+        # The container's process has failed before it could send the terminal.
         return -1, []
     os.set_inheritable(masters[0], False)
     return Stdio((-1, -1, -1), masters).split()

@@ -36,7 +36,8 @@ _APP = "/app"
 def mount_image(node: NodeRootfs, layers: Sequence[str], upper: str) -> None:
     """Mounts an image at `node.mount_point`, with directories for /proc, /sys and /dev.
 
-    Without overlayfs `layers` is at most one directory, which the container cannot write to. Raises: OSError.
+    `layers` are the image's directories, the bottom one first. Without overlayfs there is at most one, which
+    the container cannot write to. Raises: OSError.
     """
     root = node.mount_point
     if not node.image_options:

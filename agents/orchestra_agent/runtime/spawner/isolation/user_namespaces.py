@@ -2,8 +2,10 @@
 
 It owns the pod's other namespaces, so the pod's capabilities apply there and nowhere else. A container's
 process builds its root file system with the node's privileges (see `idmapped_rootfs`), and enters the user
-namespace last. The kernel then locks those mounts: the container can add its own, but uncover nothing.
-"The spawner" is the parent process of all containers, and "the agent" is the node's daemon, like the kubelet.
+namespace last. The kernel then locks those mounts: the container can add its own, but cannot unmount these to
+see what is below them. "The spawner" is the parent process of all containers, and "the agent" is the node's
+daemon, like the kubelet.
+
 Source: user_namespaces(7).
 """
 
@@ -156,7 +158,7 @@ def fork_pid_1(fork: Callable[[], int], enter: Callable[[], None], run: Callable
 
 
 def _hand_over_root(channel: int) -> NoReturn:
-    """Sends this process's mount namespace to the process that waits in `await_root`, and exits."""
+    """Sends the mount namespace with the new root file system to the caller of `await_root`, and exits."""
     namespace = os.open("/proc/self/ns/mnt", os.O_RDONLY)
     rights = (socket.SOL_SOCKET, socket.SCM_RIGHTS, namespace.to_bytes(4, sys.byteorder))
     socket.socket(fileno=channel).sendmsg([b"+"], [rights])

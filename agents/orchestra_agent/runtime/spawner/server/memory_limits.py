@@ -129,7 +129,8 @@ class MemoryWatch:
         candidates = dict(members())
         victims = []
         headroom = max(limits.values())
-        # Containers sort before their pod, which may be within its limit once one of them is killed.
+        # A container's cgroup name begins with its pod's, so in reverse order containers come before their
+        # pod. The pod may be within its limit once one of them is killed.
         for group, limit in sorted(limits.items(), reverse=True):
             in_group = processes_in(group, candidates)
             used = used_by(in_group.values(), limit, volumes.get(group, ()))
