@@ -6,8 +6,8 @@ object of any kind. `unwrap` returns that object as it is, and `from_envelope` r
 caller has asked for.
 
 An `Endpoint` is the gRPC channel to one master, and counts its open calls. `Connection.fail_over` makes new
-calls go to the next master. `Attempts` is the retry state of one call: unless it is `limited`, it retries
-indefinitely, and its `wait_for_retry` returns False when its time has run out.
+calls go to the next master. `Attempts` is the retry state of one call. If it is `limited`, its
+`wait_for_retry` returns False when the time for retries has run out. Otherwise it retries indefinitely.
 """
 
 import asyncio
@@ -108,10 +108,10 @@ class Watch(Stream, Generic[ObjectT_co]):
         self._events: deque[WatchEvent[ObjectT_co]] = deque()
         self._connected_once = False
         # A watch without a revision begins with ADDED events for all existing objects, and cannot resume in
-        # the middle of them. These are the objects of such initial events from the current call. None once
-        # the initial events are complete.
+        # the middle of them. This has the keys from the initial events that the current call has received.
+        # None once the initial events are complete.
         self._initial_keys: set[_Key] | None = set() if not request.resource_version else None
-        # The objects from earlier calls that broke during their initial events.
+        # The keys from the initial events of earlier calls, which broke before those were complete.
         self._earlier_keys: set[_Key] = set()
         # An encoded empty object of the watched kind, as a template for the DELETED events of `_end_initial`.
         self._empty_object = b""
@@ -199,6 +199,7 @@ class Watch(Stream, Generic[ObjectT_co]):
         initial.add((obj.metadata.namespace, obj.metadata.name))
         if not self._empty_object:
             field = envelope.WhichOneof("object") or ""
+            # All custom kinds share one field of the oneof and one class, so the object must name its kind.
             typed = {"api_version": obj.api_version, "kind": obj.kind} if field == "custom" else {}
             self._empty_object = api.Object(**{field: type(obj)(**typed)}).SerializeToString()
 
@@ -292,7 +293,10 @@ class LogStream(Stream):
             raise failed from None
 
     def _consume(self, chunk: api.LogChunk) -> bytes:
-        """Returns the part of a chunk that has not been yielded yet, and advances the resume position."""
+        """Returns the part of a chunk that has not been yielded yet, and advances the resume position.
+
+        `chunk.position` is where the chunk ends in the log, or "" if the log cannot be resumed there.
+        """
         options = self._request.options
         self._broke_at = None
         if chunk.data:

@@ -32,7 +32,7 @@ __all__ = [
 ]
 
 SELECTOR_LENGTH_MAX: Final = 32_768
-# Parsing a selector with more requirements would block a master's event loop for too long.
+# Parsing a selector with more requirements would block the API server's event loop for too long.
 REQUIREMENTS_MAX: Final = 2000
 # A longer selector is not cached, because its requirements can take a megabyte.
 _CACHED_LENGTH_MAX: Final = 1024
@@ -142,7 +142,7 @@ class Selector:
     """A label selector. Labels match if they meet every requirement. str() is the canonical text."""
 
     requirements: tuple[Requirement, ...] = ()
-    # If True, the selector matches no labels at all, as Kubernetes' nil selector does.
+    # If True, the selector never matches, whatever the labels are, like Kubernetes' nil selector.
     nothing: bool = False
     _index: _Index | None = field(default=None, init=False, compare=False, repr=False)
 
@@ -160,7 +160,7 @@ class Selector:
 
     @property
     def everything(self) -> bool:
-        """Whether the selector matches any set of labels."""
+        """Whether the selector matches every set of labels."""
         return not self.requirements and not self.nothing
 
     def exact(self) -> dict[str, str]:
@@ -237,7 +237,7 @@ def selector_from(selector: meta.LabelSelector | None) -> Selector:
 def parse_label_selector(text: str) -> Selector:
     """Parses `a=b,a==b,a!=b,a in (x,y),a notin (x),a,!a,a>1,a<5`; "" matches everything.
 
-    Raises: BadRequest with the position of the error, also beyond SELECTOR_LENGTH_MAX or REQUIREMENTS_MAX.
+    Raises: BadRequest if the text is invalid, or exceeds SELECTOR_LENGTH_MAX or REQUIREMENTS_MAX.
     """
     if len(text) > SELECTOR_LENGTH_MAX:
         raise BadRequest(f"the label selector is longer than {SELECTOR_LENGTH_MAX} characters")

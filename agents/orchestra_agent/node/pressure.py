@@ -35,8 +35,8 @@ class EvictionSignal(Enum):
     PIDS = "pid.available"
 
 
-# The default thresholds, as (percentage of the capacity, maximum). Kubernetes' fixed 100 MiB of memory would
-# be too much for small machines.
+# The default thresholds, as (percentage of the capacity, absolute amount), of which the smaller applies.
+# Kubernetes' fixed 100 MiB of memory would be too much for small machines.
 _DEFAULTS: Mapping[EvictionSignal, tuple[int, int]] = {
     EvictionSignal.MEMORY: (5, 100 * MIB),
     EvictionSignal.DISK: BYTES_THRESHOLD,
@@ -150,8 +150,8 @@ def shortages(
 ) -> list[Shortage]:
     """Returns the thresholds that are met, with memory first because it is the most urgent.
 
-    `percent` scales all thresholds. With more than 100, the caller checks that there is room to spare, so
-    that it can end the condition DiskPressure without waiting for the usual transition period.
+    `percent` scales all thresholds. With more than 100, the caller checks that there is room to spare. It
+    may then end the condition DiskPressure at once, instead of keeping it for a while after the shortage.
     """
     found = []
     for signal in EvictionSignal:
@@ -209,7 +209,8 @@ def is_worth_stopping(pod: Candidate, shortage: Shortage) -> bool:
     """Returns whether evicting a pod with local PersistentVolumes would relieve a full disk enough.
 
     Such a pod may be unable to run on another node, and its volumes stay on the disk. So it is evicted only
-    if its other files amount to at least a tenth of the missing space.
+    if `pod.used`, which counts its logs, writable layers and emptyDirs but not its PersistentVolumes, is at
+    least a tenth of the missing space.
     """
     return pod.used * 10 >= shortage.threshold - shortage.available
 

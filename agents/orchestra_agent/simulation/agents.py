@@ -1,9 +1,9 @@
 """Simulated node agents for benchmarks and tests of the control plane. One process can run many of them.
 
 Each agent has a real session, which is the gRPC stream to the leader (the master that runs the controllers),
-but runs no containers. A pod is Running and ready as soon as the master has sent it and it has its
-ServiceAccount token. It gets the same status and Events as from a real agent, and an address of the node's
-pod CIDR. A deleted pod is gone at once.
+but runs no containers. A pod is Running and ready as soon as the master has sent it and the call for its
+ServiceAccount token, if it needs one, has ended. It gets the same status and Events as from a real agent, and
+an address of the node's pod CIDR. A deleted pod is gone at once.
 
 In `agent_v1.proto`, an `Order` is one changed object and `Orders` is a batch of them. A session begins with
 a snapshot, in which the master sends the objects that the node needs. `synced` marks its last batch. The
@@ -106,7 +106,8 @@ class SimulatedAgent:
         self._handshakes = handshakes or contextlib.nullcontext()
         # Identifies this run of the agent, so that the master can detect a second machine with the same name.
         self._instance = os.urandom(8).hex()
-        # The pods that wait to start, each with the pending call for its token, or None.
+        # The pods that wait to start, each with the pending call for its token. There is no call (None) if
+        # the master has sent the token with the pod, or if `_ask_for_token` has returned None.
         self._starting: asyncio.Queue[tuple[core.Pod, Any]] = asyncio.Queue()
         # While a session's initial snapshot arrives: the uids of its pods so far. Otherwise None.
         self._listed: set[str] | None = None
@@ -197,8 +198,8 @@ class SimulatedAgent:
             match changed.WhichOneof("object"):
                 case "pod":
                     self._update_pod(changed.pod, order.removed, has_token=bool(order.token))
-                # The master omits the pods from its snapshot, because it knows that the agent's are current.
-                # `manifests` has the serialized Pod of each pod on this node, by uid.
+                # The master sends this in a snapshot in place of the pods, if it knows that the agent's are
+                # current. `manifests` has the serialized Pod of each pod on this node, by uid.
                 case "keeps_pods" if self._listed is not None:
                     self._listed.update(self.pods.manifests)
                 case "node_network" if changed.node_network.name == self.name:
@@ -244,7 +245,7 @@ class SimulatedAgent:
             service_account=account_of(pod),
             pod=metadata.name,
             pod_uid=metadata.uid,
-            # The pod has not asked for the token, so its ServiceAccount may turn it off.
+            # With this, the answer is empty if the ServiceAccount has `automountServiceAccountToken: false`.
             automatic=True,
         )
         channel = channel_of(self.session.stub)
@@ -257,6 +258,7 @@ class SimulatedAgent:
         while True:
             pod, token_call = await self._starting.get()
             if token_call is not None:
+                # This waits for the end of the call, and returns its gRPC status code.
                 await token_call.code()
             if pod.metadata.uid in self.pods.manifests:
                 report, events = self.pods.start(pod, self._clock.wall_ns())
@@ -288,6 +290,7 @@ class SimulatedAgent:
 
     def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
         """Answers the leader's requests for usage readings. Other requests, such as for logs, time out."""
+        # `measure` is a request for usage data, and READINGS selects the data for the masters' usage history.
         if order.measure.detail == metrics.READINGS:
             stub.PushUsage(
                 wire.UsageReport(id=order.measure.id, readings=self._readings()),

@@ -142,7 +142,8 @@ def open_to_read(path: str | os.PathLike[str]) -> BufferedReader:
 def is_executable(path: str | os.PathLike[str], mode: int) -> bool:
     """Whether a local file with this mode should be executable when it is copied to Linux. Raises: OSError.
 
-    Windows has no such bit, so there a file is executable if it begins like a script or a Linux program.
+    Windows has no execute permission bit, so there a file is executable if it begins like a script or a Linux
+    program.
     """
     if not IS_WINDOWS:
         return bool(mode & stat.S_IXUSR)

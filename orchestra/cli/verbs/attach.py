@@ -112,7 +112,7 @@ async def _wait_until_started(
                     if status.state.HasField("running"):
                         return pod, None
                     start_error = _start_error(status.state) or _start_error(status.lastState)
-                    # Any other terminated container may still be restarted.
+                    # A terminated container may be restarted, unless it is ephemeral or its pod has finished.
                     is_final = is_pod_finished or status in ephemeral_statuses
                     if status.state.HasField("terminated") and is_final:
                         if start_error:

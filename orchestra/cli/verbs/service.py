@@ -1,13 +1,14 @@
 """Implements `orchestra service`, which runs this machine's master or agent as a system service.
 
 A "service" here is a unit of the init system, and not a Kubernetes Service. Its "role" is "master" (the
-control plane) or "agent" (which makes the machine a node). `hosts/services` does the work with systemd, or on
-other machines with Orchestra's own supervisor process. These commands are synchronous, and need no cluster.
+control plane) or "agent" (which makes the machine a node). `hosts/services` does the work with systemd, or
+where there is none with Orchestra's own supervisor process. These commands are synchronous, and need no
+cluster.
 
-A `Session` holds the positional arguments, the flags (`options`) and the output of one run of a command. A
-service's `layout` has the paths of its files, of which `config` is the YAML file with the role's flags. Its
-`definition_path` is its systemd unit, init script or cron file, which exists while it is installed. Its
-status has a `pid`, which is 0 unless it runs and is ready, and a `text` that describes its state.
+A `Session` holds the positional arguments, the flags (`options`) and the output of one run of a command.
+`service.layout` has the paths of a service's files, of which `config` is the YAML file with the role's flags.
+`service.definition_path` is its systemd unit, init script or cron file, which exists while it is installed.
+`service.status()` has a `pid`, which is 0 unless it runs and is ready, and a `text` that describes its state.
 """
 
 import os

@@ -32,6 +32,7 @@ from orchestra.objects.selectors import parse_label_selector
 
 async def _set_image(session: Session) -> int:
     # `edits.set` has the arguments of the form KEY=VALUE, and `edits.remove` those of the form KEY-.
+    # "container" is what error messages call a KEY.
     object_words, edits = split_names_and_edits(session.arguments, "container")
     if edits.remove or not edits.set or not all(edits.set.values()):
         raise UsageError("name each image as CONTAINER=IMAGE, or as '*=IMAGE' for all containers")

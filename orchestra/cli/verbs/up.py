@@ -1,8 +1,9 @@
 """Implements `orchestra up`, which runs a whole cluster on this machine, in the foreground, until Ctrl-C.
 
 It starts a child process for each master (control plane server) and each agent (node), applies the manifests
-of -f, and prints how to reach the applications. With --watch, it also builds and runs a folder, and does so
-again whenever a file in it is saved. The work is done in `hosts/local`, by these classes:
+of -f, and prints how to reach the applications. With --watch, it also builds an image from a folder of source
+code and runs it as a Deployment, and does so again whenever a file in the folder is saved. The work is done
+in `hosts/local`, by these classes:
 
 - `ResumableCluster` supervises the child processes.
 - `HAProxyProvider` downloads HAProxy, which serves Ingresses, if the machine has none.
@@ -170,6 +171,7 @@ async def _run_cluster(session: Session, objects: Sequence[ApiObject], stop: asy
         agent_flags=[
             f"--network={options.network}",
             f"--images={options.images}",
+            # Each agent keeps its containers' logs in the folder `log` of its own data directory.
             "--node-log-dir=log",
             *([f"--registries={registries_file(session)}"] if "registries" in session.given_flags else []),
         ],
@@ -232,6 +234,7 @@ async def _bring_up(
         # first one starts HAProxy, which must not take a host port that an application needs.
         services = await deploy(client, cluster, objects, progress.show, progress.say)
         await localhost_ingresses.create_for(services)
+        # For each host name of the Ingresses, a line with its URL, or a warning.
         host_name_lines = await localhost_ingresses.report_urls() if cluster.agents else []
         progress.clear()
         await print_state(client, cluster, host_name_lines)
@@ -336,7 +339,7 @@ COMMANDS = (
             NODE_EVICTION_GRACE,
             Flag("fix", "As root: install nft, which the pod network needs, if it is missing.", type="bool"),
             INSECURE,
-            # Whether pods get addresses of their own, and whether their traffic takes a tunnel.
+            # Whether pods get addresses of their own, and whether traffic between nodes always uses VXLAN.
             NETWORK,
             # Whether containers run their images, or programs of the node.
             IMAGES,

@@ -31,6 +31,7 @@ async def object_changes(
             watch = client.watch(kind, namespace, fields=f"metadata.name={name}", revision=answer.revision)
             async with watch:
                 async for event in watch:
+                    # Only a bookmark has no object.
                     if event.obj is not None:
                         yield None if event.type == "DELETED" else event.obj
         except Expired:

@@ -1,9 +1,9 @@
 """Maintains the Services through which clients reach the nodes' HTTP proxies.
 
-A front is a port on which the proxies listen. A front Service has one port for each of some fronts. It has no
-selector: this module writes its EndpointSlices, whose endpoints are the nodes that serve these fronts.
-`ingress/fronts.py` maintains one such Service for all Ingresses, and `gateways/status_writer.py` one for each
-Gateway.
+A front is a port at which clients call the proxies. A front Service has one port for each front that is
+passed to `apply()`. It has no selector: this module writes its EndpointSlices, whose endpoints are the nodes
+that serve these fronts. `ingress/fronts.py` maintains one such Service for all Ingresses, and
+`gateways/status_writer.py` one for each Gateway.
 
 `Proxies` collects what the nodes report about their proxies. Its `front_status` has the nodes that serve a
 front, each with its addresses and the port number there. `OwnWrites` writes objects and remembers each write
@@ -72,7 +72,7 @@ class FrontServices:
         """Calls `changed` with the key of a front Service when it or one of its EndpointSlices changes.
 
         Callers must also call `apply()` when the nodes that serve a front change, which the signal
-        `Edge.front_status_changed` announces. Returns the functions that unsubscribe.
+        `Edge.front_status_changed` (in `context.py`) announces. Returns the functions that unsubscribe.
         """
 
         def handler(old: ApiObject | None, new: ApiObject | None) -> None:

@@ -90,6 +90,7 @@ def paths_to_probe(hosts: Sequence[ExaminedHost]) -> list[ProbePath]:
     """
     with_address = [index for index, host in enumerate(hosts) if host.address]
     masters = [index for index in with_address if MASTER in hosts[index].purpose.roles]
+    # Nodes with --network=host are left out: their pods use the host's network, and need no tunnel.
     nodes = [index for index in with_address if hosts[index].purpose.has_pod_network]
     paths = []
     # Every host calls the API of every master.
@@ -119,7 +120,8 @@ def blocked_port_findings(
         if not is_fatal:
             problem += " once nodes are on different networks"
         remedy = open_port_remedy(host.facts.firewalls, port)
-        # If the address is certainly not one of the machine's, the firewall is not the cause.
+        # If the machine does not have the address, the firewall is not the cause. `lacks_address` is False
+        # when in doubt, as for a host name. `facts.address` is where others most likely reach the machine.
         if host.facts.lacks_address(host.address):
             remedy = f"the machine has {host.facts.address} instead: correct its `address` in the inventory"
         yield index, Finding(problem, remedy, is_fatal)

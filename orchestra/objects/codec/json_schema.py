@@ -24,9 +24,9 @@ DEPTH_MAX: Final = 80
 TOO_DEEP: Final = f"is nested too deeply: a schema has at most {DEPTH_MAX // 2} levels"
 
 # The path to a value as a linked list: the parent's path and the last step. A step is a field's name, a
-# list's index, or a MapKey, which is a string that messages print in brackets.
+# list's index, or a MapKey, which is a string that errors show in brackets, as in `properties[size]`.
 _PathLink: TypeAlias = Any
-# A callback that takes a problem's path, message and reason. The reason is that of a Kubernetes field error:
+# A callback that takes a problem's path, text and reason. The reason is that of a Kubernetes field error:
 # TYPE_INVALID is "FieldValueTypeInvalid", and UNKNOWN is "FieldValueUnknown".
 ReportProblem: TypeAlias = Callable[[_PathLink, str, str], None]
 

@@ -1,8 +1,9 @@
 """The record of a node's latest coordinated reboot, stored as JSON in an annotation of the Node.
 
-A user's command creates the record. If automatic reboots are enabled, the reboot controller also creates one
-for a node that needs a reboot. That controller takes the record through its stages. Because the state is on
-the Node, another master can continue the reboot when it takes over the controllers.
+The command `orchestra node reboot` creates the record. If automatic reboots are enabled, the reboot
+controller also creates one for a node that needs a reboot. That controller takes the record through its
+stages. Because the state is on the Node, another master (control plane server) can continue the reboot when
+it takes over the controllers.
 """
 
 import json
@@ -21,7 +22,7 @@ WAITING = "Waiting"
 DRAINING = "Draining"
 # Waits until the node is ready with a new boot id.
 REBOOTING = "Rebooting"
-# Waits until the node's workloads have as many ready pods as before, and all masters run.
+# Waits until the workloads that had pods on the node have as many ready pods as before, and all masters run.
 RETURNING = "Returning"
 # The three final stages.
 DONE = "Done"
@@ -50,7 +51,7 @@ class Reboot:
     cordoned: bool = False
     # The node's boot id before the drain.
     boot_id: str = ""
-    # How many masters ran before the drain.
+    # How many masters ran before the drain. `RETURNING` lasts until at least as many run again.
     masters: int = 0
     # How many pods were ready before the drain, by the uid of each workload. For a DaemonSet, only the pod on
     # this node counts.

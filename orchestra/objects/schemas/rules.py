@@ -26,11 +26,11 @@ from orchestra.objects.schemas.work_limit import ValidationBudget
 
 _MESSAGE_BYTES_MAX: Final = 5 * 1024
 _NO_FURTHER: Final = "no further validation rules will be run"
-# The work that each rule is charged to the `ValidationBudget`, which counts abstract steps.
+# What each rule is charged to the `ValidationBudget`, which counts steps of about a microsecond.
 _STEPS_PER_RULE: Final = 4
 
 # The (node, new value, old value) of the current value or of its nearest ancestor that has an old value. It
-# decides whether a failure is ratcheted. None if there is no such value below the root.
+# decides whether a failure is ratcheted. The root is never chosen, so it is None if no other value qualifies.
 _Correlated: TypeAlias = tuple[SchemaNode, Any, Any] | None
 
 
@@ -64,7 +64,8 @@ class RuleRunner:
         if old is not ABSENT and link is not None:
             correlated = node, value, old
         if node.rules:
-            # Charge each rule, because a skipped or constant rule takes time but has no CEL cost.
+            # Charge each rule, because one that is constant, or is skipped for lack of `oldSelf`, takes time
+            # but has no CEL cost.
             self._budget.spend(_STEPS_PER_RULE * len(node.rules))
             is_root = link is None
             for compiled in compiled_rules(node, is_root, self._budget):
@@ -174,7 +175,8 @@ class RuleRunner:
     def _report_and_stop(self, node: SchemaNode, link: PathLink, detail: str) -> None:
         """Reports an exceeded cost limit and stops.
 
-        On the event loop, `raise_if_inline` raises instead, so that the validation is repeated in a thread.
+        A validation is first tried on the event loop, with a small budget. There `raise_if_inline` raises
+        instead, so that the validation is repeated in a thread with the full budget.
         """
         self._budget.raise_if_inline()
         self._add(SchemaFault(link, INVALID, node.type, detail))

@@ -85,6 +85,7 @@ class NamespaceStrategy(Strategy[core.Namespace]):
 
     def prepare_update(self, new: core.Namespace, old: core.Namespace, now_ns: int) -> None:
         new.metadata.labels[NAME_LABEL] = new.metadata.name
+        # Keep the stored spec: this copies it from `old` into `new`.
         copy_field("spec", new, old)
 
     def prepare_status_update(self, new: core.Namespace, old: core.Namespace) -> None:

@@ -1,8 +1,8 @@
 """kubectl's JSONPath templates: text, `{.a.b}`, `[0]`, `[*]`, `..name`, `[?(@.a=="b")]`, `{range}` … `{end}`.
 
-The command line uses them for `-o jsonpath=`, custom columns, `--sort-by` and `wait`, and masters for the
-printer columns of custom resources. As in Go's templates, the text between a pair of braces is an *action*. A
-missing field prints nothing.
+The command line uses them for `-o jsonpath=`, custom columns, `--sort-by` and `wait`, and the API server for
+the printer columns of custom resources. As in Go's templates, the text between a pair of braces is an
+*action*. A missing field prints nothing.
 """
 
 import json
@@ -16,7 +16,9 @@ from typing import Any
 from orchestra.base.errors import UsageError
 from orchestra.base.records import dataclass
 
+# A field's name. A backslash escapes the next character, as in `kubernetes\.io/hostname`.
 _FIELD = re.compile(r"(?:\\.|[^\s.\[\]{}()'\"=<>!,|&])+")
+# The text within `?(` and `)`: the left operand, and optionally an operator and the right operand.
 _FILTER = re.compile(r"^\s*(.+?)\s*(?:(==|!=|<=|>=|<|>)\s*(.+?)\s*)?$", re.S)
 _DEPTH_MAX = 64
 _TEMPLATE_MAX = 64 * 1024

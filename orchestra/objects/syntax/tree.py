@@ -54,7 +54,7 @@ class TreeNode:
     value: Any
     # An unquoted scalar as it was written, such as `yes` or `0777`. It is "" for all other nodes.
     text: str = ""
-    # For a mapping: the node and the line number of each key.
+    # For a mapping, by key: the node of the key's value, and the line number of the key itself.
     members: "dict[str, TreeNode]" = field(default_factory=dict)
     keys: dict[str, int] = field(default_factory=dict)
     # For a list: the node of each item.
@@ -75,7 +75,7 @@ class TreeNode:
         return found
 
     def line_at(self, path: TreePath) -> int:
-        """Returns the line of the value at a path, or else that of its nearest existing ancestor."""
+        """Returns the line of the key or list item at a path, or else of its nearest existing ancestor."""
         node = self
         line = self.line
         for step in path:
@@ -168,7 +168,7 @@ class _OpenContainer:
 
 
 class TreeBuilder:
-    """Builds one document from the events of a reader."""
+    """Builds one document. A reader calls `start`, `key`, `scalar`, `alias` and `end` in the text's order."""
 
     def __init__(self, budget: Budget) -> None:
         self.root: TreeNode | None = None

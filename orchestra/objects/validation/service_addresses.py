@@ -5,7 +5,8 @@ These rules hold in every cluster. Those that depend on the cluster's address ra
 
 `with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
 `errors.unique` reports a value that is in the given set already, and adds it. `errors.one_of_if_set` checks
-that the named field of a message is unset, or has one of the given values.
+that the named field of a message is unset, or has one of the given values. `errors.check_required` reports a
+value that is empty, or that the given function rejects.
 """
 
 from ipaddress import ip_address

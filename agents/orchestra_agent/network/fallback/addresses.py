@@ -4,9 +4,10 @@ On a node without a pod network, pods share the machine's network and have no IP
 agent's userspace proxy then serves each Service at an address in the agent's *block*, 127.<block>.0.0/16.
 `services.py` calls this module to decide where.
 
-While the proxy listens on a port at any address, no other program can bind that port at 0.0.0.0. So the proxy
-uses the Service's own port only if no other program needs it. Otherwise it *cedes* the port, and listens on a
-*substitute* port. A *place* (`ProxyPort`) is a (port, protocol, host) at which something listens.
+While the proxy listens on a port, even at a single loopback address, no other program can bind that port at
+0.0.0.0. So the proxy uses the Service's own port, the one in its spec, only if no other program needs it.
+Otherwise it *cedes* the port, and listens on a *substitute* port. A *place* (`ProxyPort`) is a (port,
+protocol, host) at which something listens.
 """
 
 import errno
@@ -28,7 +29,8 @@ from orchestra_agent.node.address import is_assigned
 
 # The most ports that one agent serves at loopback addresses, over all Services.
 PORTS_MAX: Final = 512
-# Substitute ports lie below the range from which containers get their ports. Port 80 becomes 18080.
+# Substitute ports lie below the default range from which the agent picks free ports for containers that share
+# the node's network (`PORT_RANGE_DEFAULT`). Port 80 becomes 18080.
 _SUBSTITUTES: Final = range(18_000, 20_000)
 
 
@@ -196,7 +198,7 @@ class LoopbackAddresses:
     def _probe_bind(self, place: ProxyPort) -> int:
         """Returns the errno that keeps the proxy from binding a port, or 0.
 
-        It tries the block's first address, which no Service has, so the proxy's own sockets do not interfere.
+        It tries 127.<block>.0.0, which no Service has, so the proxy's own sockets do not interfere.
         """
         return bind_error(self._host(0), place.port, place.protocol)
 

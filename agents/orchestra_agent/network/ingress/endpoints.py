@@ -1,10 +1,11 @@
 """Finds the endpoints to which the ingress proxy (HAProxy) sends the requests for each Service port.
 
 The proxy connects to pods directly, and chooses them as the node's nftables rules for Services do: ready
-endpoints, by topology hints, and not on unreachable nodes. A backend here is a `ServicePort` that a rule of
-an Ingress or a Gateway refers to: (namespace, Service name, port). Its first two items are a `ServiceKey`. An
-`Address` is a tuple (host, port). The `catalog` has the node's copy of all Services and EndpointSlices.
-`manager.py` calls this module, which does no I/O.
+endpoints, by topology hints, and not on unreachable nodes. A backend here is a port of a Service that a rule
+of an Ingress or a Gateway refers to. Its type `ServicePort` is not the API's `core.ServicePort`, but a tuple
+(namespace, Service name, port), whose first two items are a `ServiceKey`. An `Address` is a tuple (host,
+port). The `catalog` has the node's copy of all Services and EndpointSlices. `manager.py` calls this module,
+which does no I/O.
 """
 
 from collections.abc import Collection, Mapping
@@ -71,7 +72,7 @@ def resolve_alias(catalog: ServiceCatalog, key: ServiceKey, domain: str) -> Serv
 def endpoints(
     catalog: ServiceCatalog, backend: ServicePort, node_facts: NodeRoutingFacts
 ) -> frozenset[Address]:
-    """Returns the endpoints of one backend. They are all of one IP family, so that each pod counts once."""
+    """Returns the endpoints of one backend, all of one IP family, so that a dual-stack pod is listed once."""
     key = resolve_alias(catalog, backend[:2], node_facts.domain)
     service = catalog.service(key)
     if service is not None and service.spec.type == "ExternalName":

@@ -3,9 +3,10 @@
 The proxy serves "routes": the routing rules of Ingresses and of the Gateway API. A "front" is one port that
 Ingresses or a Gateway need. If that port is not available on the node, the front is either unserved or moved
 to a substitute port (see `ports.py`). A `PortAssignment` has three dicts, keyed by the fronts' names:
-`listening` has the (host, port) pairs, and `unserved` and `moved` have the reasons. This module does no I/O.
+`listening` has a tuple of (host, port) pairs for each front, and the first pair's port is the one reported.
+`unserved` and `moved` have the reasons. This module does no I/O.
 
-The last argument of `RecordEvent` is a container's name, and "" because these Events are about the node.
+The last argument of `RecordEvent` names a container. It is "" here, because these Events are about the node.
 """
 
 from collections.abc import Iterator, Mapping
@@ -18,8 +19,8 @@ from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 def report_of(assignment: PortAssignment, refused: Mapping[str, str]) -> routes.ProxyReport:
     """Returns a working proxy's report.
 
-    `refused` says why the proxy has left out routing rules or TLS certificates. Its keys are the rules'
-    objects, as KIND/NAMESPACE/NAME, and the certificates' names.
+    `refused` says why the proxy has left out routing rules or TLS certificates. A key is the API object that
+    a rule comes from, such as an Ingress, as KIND/NAMESPACE/NAME, or the name of a certificate.
     """
     ports = {front: addresses[0][1] for front, addresses in assignment.listening.items()}
     return routes.ProxyReport(ports=ports, unserved_fronts=assignment.unserved, refused=refused)

@@ -8,7 +8,7 @@ zero on the node, calls it in a thread, because it blocks. It raises OSError. Th
   so the time that is left gives the time since the last use.
 - Connection tracking shows whether a TCP connection is still open.
 
-Source: linux/netfilter/nf_tables.h and nfnetlink_conntrack.h.
+The netlink constants are from linux/netfilter/nf_tables.h and nfnetlink_conntrack.h.
 """
 
 import socket
@@ -38,7 +38,8 @@ class WatchedService(NamedTuple):
     endpoint_ips: Collection[str]
 
 
-# The decorator runs the function in the network namespace that contains the node's pod network.
+# The decorator runs the function in the network namespace that has the node's nftables rules. For an agent
+# that does not run as root, that is not the namespace of the agent itself.
 @netns.in_pod_network
 def idle_ms(table: str, services: Mapping[str, WatchedService]) -> dict[str, int]:
     """Returns for how long each Service has had no connection. `table` names the node's nftables table."""

@@ -2,7 +2,8 @@
 
 `pools.py` calls it for each new connection. A server with a caBundle is verified after the handshake by the
 rules of Go's crypto/x509, so that Orchestra accepts the same certificates as kube-apiserver. Without a
-caBundle, OpenSSL verifies it against the system's CAs.
+caBundle, OpenSSL verifies it against the system's CAs. Neither happens if the server's `skips_verification`
+is set, which is the `insecureSkipTLSVerify` of an APIService.
 """
 
 import asyncio
@@ -29,7 +30,7 @@ class TlsClient:
     def __init__(self, server: ExtensionServer, client_certificate: Tls | None) -> None:
         self._client_certificate = client_certificate
         self._server = server
-        # The parsed caBundle. It is empty until the first connection.
+        # The caBundle's certificates, without malformed ones. It is empty until the first connection.
         self._trusted: Sequence[Certificate] = ()
 
     async def secure(self, stream: ByteStream) -> TlsTunnel:

@@ -4,8 +4,8 @@ It replaces metrics-server for `kubectl top`, k9s and autoscalers. The node agen
 `MetricsService` provides their reports. `assembly.py` registers the handlers.
 
 A call's `target` is what its URL names: the API group, the namespace, and the object's name or "" for a list.
-Its `route` describes the resource that is served there. A handler returns the response, or None if
-`send_body` has already streamed it.
+Its `route` describes the resource that is served there, and `route.type` has that resource's apiVersion, kind
+and protobuf class. A handler returns the response, or None if `send_body` has already streamed it.
 """
 
 from collections.abc import Sequence

@@ -64,11 +64,12 @@ class AnyController(Protocol):
 class Controller(Generic[K]):
     """Runs `workers` tasks on the queue of a `Reconciler`.
 
-    With several workers, an extra task replaces each worker that waits for an admission webhook. A single
-    worker is never replaced, so its reconciles never overlap.
+    With several workers, a new worker starts whenever one waits for an admission webhook, and the waiting one
+    exits after its current key. A single worker is never replaced like this, so its reconciles never overlap.
 
-    The queue survives a crash of the workers, and each start reconciles every key of `all_keys()`.
-    `cooldown_ns` returns the minimum cooldown for a key, which applies unless the key is requeued at once.
+    If `run` crashes, the manager calls it again. The queue survives that, and each `run` reconciles every key
+    of `all_keys()`. `cooldown_ns` returns the minimum cooldown for a key, which applies unless the key is
+    requeued at once.
     """
 
     def __init__(
@@ -86,7 +87,8 @@ class Controller(Generic[K]):
     def pause(self) -> None:
         """Makes the queue collect keys in a low-priority backlog until `run`, while another master leads.
 
-        That master handles the same changes, so most of these keys need no work. Later keys overtake them.
+        That master handles the same changes, so most of these keys need no work. Keys that are added once the
+        workers run are reconciled before the backlog.
         """
         self.queue.pause()
 

@@ -49,7 +49,8 @@ def login_command(*, root: bool, has_password: bool = False) -> str:
 def script_line(script: str, args: Sequence[str], seconds: float) -> bytes:
     """Returns the line that makes the waiting sh run a script.
 
-    The host enforces the time limit too, because sshd does not kill a command when its client disconnects.
+    `seconds` is the caller's time limit. A host that has the program `timeout` enforces it too, because sshd
+    does not kill a command when its client disconnects.
     """
     command = shlex.join(["sh", "-c", script, "sh", *args])
     if "\0" in command:

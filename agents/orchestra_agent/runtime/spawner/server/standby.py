@@ -17,9 +17,11 @@ from orchestra_agent.runtime.spawner.linux.code_pages import release_code_pages
 
 # The time from the last start until memory is freed. Most of the spawner's code is only needed for starts.
 _IDLE_S = 10.0
-# The time from killing the preforked processes until code pages are released: reaping them uses some pages.
+# The time from killing the preforked processes until code pages are released. Reaping those processes runs
+# code, which would map some of the pages again.
 _REAP_S = 0.1
-# The time from a container's start until the next is prepared: a fork would slow the program's first moments.
+# The time from a container's start until the next is prepared. A fork at once would slow down the start of
+# that container's program.
 _SETTLE_S = 0.01
 
 
@@ -52,7 +54,7 @@ class Standby:
         self._due_at = self._due_at or time.monotonic() + _SETTLE_S
 
     def prepare_early(self) -> None:
-        """Makes a pending preparation due now, because the spawner is idle while a killed pod exits."""
+        """Makes a pending preparation due now, while the spawner waits for a killed container to exit."""
         self._due_at = min(self._due_at, time.monotonic())
 
     def prepare(self, forker: Forker) -> None:
@@ -68,7 +70,8 @@ class Standby:
         """After 10 s without a start: undoes what was prepared, then releases code pages."""
         if not self._idle_at or self._idle_at > time.monotonic():
             return
-        # Stop expecting a start from the pods that have a sandbox but no container yet.
+        # `unstarted` has the uids of the pods that have a sandbox but no container yet. The Forker forks
+        # extra processes in advance for them. Stop expecting their starts.
         forker.unstarted.clear()
         forker.spare_namespaces.close()
         if forker.preforked.has_any:

@@ -1,7 +1,8 @@
 """Measures the resources that containers and pods use: by their cgroups, or by adding up their processes.
 
 This runs in the spawner, the parent process of all containers on a node. It has a `SpawnedProcess` for each
-container's main process, and for each command (exec, probe or hook) that runs in a `parent_container`.
+container's main process, and for each command (exec, probe or hook) that runs in a container. A command's
+`parent_container` is the id of that container. For a main process it is "".
 """
 
 from collections.abc import Iterable
@@ -15,10 +16,13 @@ Usage = list[int]
 
 
 def usage_of(processes: Iterable[SpawnedProcess], cgroups: Cgroups) -> dict[str, Usage]:
-    """Returns the usage by container. With cgroups also by pod, which includes its volumes in memory."""
+    """Returns the usage by container id.
+
+    With cgroups, the result also has each pod's usage by its uid, which includes its volumes on tmpfs.
+    """
     running = [process for process in processes if not process.parent_container and not process.ended]
     if cgroups.measures_usage:
-        # `process.group` is the name of the container's cgroup. `process.pod` identifies its pod, and also
+        # `process.group` is the name of the container's cgroup. `process.pod` is its pod's uid, which also
         # names the pod's cgroup.
         by_group = {process.id: list(cgroups.usage(process.group)) for process in running}
         for pod in {process.pod for process in running}:

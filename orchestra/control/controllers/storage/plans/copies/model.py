@@ -94,7 +94,7 @@ class Write:
     events: Sequence[VolumeEvent] = ()
     # The volume's new node, or "" if the volume stays where it is.
     node: str = ""
-    # Whether the volume's data has been replaced. The volume's version annotation counts such replacements.
+    # Whether the volume's data has been replaced, or moved to another node.
     new_data: bool = False
 
     def apply(self, volume: storage.PersistentVolume) -> None:
@@ -102,8 +102,9 @@ class Write:
         if self.node:
             volumes.set_node(volume, self.node)
         write_copies(volume, self.copies)
-        # Increment the volume's version annotation. Nodes save a copy of the volume, so after the store was
-        # restored from a backup, the version shows whether a node's copy is newer.
+        # The annotation orchestra.dev/version is GENERATION.SERIAL. This increments SERIAL, and with
+        # `new_data` also GENERATION. Nodes save the PersistentVolume object on their disks. After the
+        # cluster's objects were restored from a backup, the version shows whether a node's object is newer.
         advance(volume, new_data=self.new_data)
 
 
@@ -138,7 +139,7 @@ CopyStep = Wait | Write | DeletePods | RunJob
 
 @dataclass(frozen=True, slots=True)
 class ColocationGroup:
-    """The pods and volumes that must share a node with a volume, because pods use several claims."""
+    """The pods and volumes that must share a node with a volume, because one pod may mount several claims."""
 
     pods: Sequence[core.Pod]
     # The other volumes that Orchestra has provisioned, including those that move in the same task.
@@ -163,7 +164,8 @@ class VolumeObserved:
     now_ns: int
     # The wall clock, in seconds since the epoch.
     wall_seconds: int
-    # The duration of an agent's lease. When it expires, the agent stops the pods that must never run twice.
+    # How long an agent's lease lasts, which each confirmed heartbeat renews. When it expires, the agent stops
+    # the StatefulSet pods that must never run twice (see `objects/pods/fencing.py`).
     lease_ns: int
     # The consecutive failures, by job.
     failures: Mapping[str, JobFailures] = field(default_factory=dict)
@@ -171,7 +173,7 @@ class VolumeObserved:
     replicated_ns: int | None = None
     # Whether so many other volumes are being replicated that this one has to wait.
     is_replication_limit_reached: bool = False
-    # When that last replication began.
+    # When the replication of `replicated_ns` began.
     replication_begun_ns: int | None = None
     # When this leading master last saw a pod of the volume end, or replaced the volume's data.
     pod_ended_ns: int | None = None
@@ -217,7 +219,7 @@ class VolumeObserved:
         return volumes.node_of(self.volume)
 
     def copies(self) -> Copies:
-        """Returns a fresh copy of the volume's record, which the caller may change."""
+        """Parses the volume's record again on each call, so the caller may change the result."""
         return read_copies(self.volume)
 
     def is_connected(self, *nodes: str) -> bool:
@@ -251,7 +253,7 @@ class VolumeObserved:
     def copy_commands(self, sender: str, source: str, receiver: str, target: str) -> Commands:
         """Builds the commands that copy the folder `source` on `sender` to the folder `target` on `receiver`.
 
-        If `target` is empty, the receiver keeps the files only as the basis that makes a later copy faster.
+        If `target` is empty, the receiver keeps the files only as a draft, on which a later transfer builds.
         """
         if sender == receiver:
             return self.command(sender, CopyCommand.COPY, source=source, target=target)
@@ -268,8 +270,8 @@ class VolumeObserved:
     def new_snapshot(self, name: str, node: str, task: str) -> Copy:
         """Returns the record entry of a new snapshot. `task` is the id of the task that creates it.
 
-        The folder's name ends with that id, and so is unique. Otherwise, after the store was restored from a
-        backup, a new snapshot could overwrite an older one that the record no longer lists.
+        The folder's name ends with that id, and so is unique. Otherwise, after the cluster's objects were
+        restored from a backup, a new snapshot could overwrite an older one that the record no longer lists.
         """
         return Copy(
             name, node, f"{SNAPSHOTS_FOLDER}/{name.removesuffix(f'-{task}')}-{task}", self.wall_seconds
