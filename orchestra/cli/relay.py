@@ -19,7 +19,7 @@ from orchestra.base.system.portability import IS_LINUX, socket_error_message
 
 # The timeout for probing a master that is in use. A slower master is abandoned if another one is ready.
 PROBE_TIMEOUT_SECONDS: Final = 3.0
-# The timeout while no master has answered at all. On a busy machine all of them are slow.
+# The timeout for a probe while choosing a master, and for connecting. On a busy machine all masters are slow.
 LONG_TIMEOUT_SECONDS: Final = 20.0
 # How long to wait for an election among masters that answer but are not ready.
 _ELECTION_SECONDS: Final = 5.0

@@ -47,7 +47,7 @@ MESSAGE_LENGTH_MAX = 1024
 # One step of a field path: a name, or an index or a map key in brackets.
 _STEP = re.compile(r"([^.\[\]]+)|\[([^\]]*)\]")
 _QUOTES_HINT = "put it in quotes"
-# These kinds contain CEL expressions, which only a master compiles and checks.
+# These kinds contain CEL expressions, which only a master (a server that runs the API) compiles and checks.
 _WITH_CEL = (
     kinds.CUSTOM_RESOURCE_DEFINITION,
     kinds.MUTATING_WEBHOOK_CONFIGURATION,
@@ -271,7 +271,7 @@ class _Loader:
             problems = tuple(one for one in problems if len(one.path) < 2 or one.path[0] == "metadata")
         for problem in problems:
             path = (*item.path, *problem.path)
-            # The hint quotes the value, so it is left out for a secret ("sensitive") value.
+            # `with_quoting_hint` puts the value into the message, so it is skipped for a secret value.
             message = (
                 problem.message if problem.sensitive else with_quoting_hint(problem.message, root.at(path))
             )

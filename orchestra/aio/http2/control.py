@@ -26,7 +26,8 @@ class ControlFrames:
     """Validates and answers one connection's control frames, and applies them to its `Sender`.
 
     `client` is whether this side is the client. With `may_stall`, it announces through Orchestra's own
-    setting MAY_STALL that it may be too busy to answer pings, so that the server tolerates that.
+    setting MAY_STALL that it may be too busy to answer pings. An unanswered ping is then no reason for the
+    server to close the connection.
 
     `sender` has the open streams, the flow-control windows and the bytes to write (`output`). Each entry of
     `sender.events` is (kind, stream, value, whether the stream has ended); see `stream.py`.
@@ -44,9 +45,9 @@ class ControlFrames:
         self.peer_may_stall = False
         # The highest ID of a stream that the peer has opened.
         self.last_peer_stream_id = 0
-        # After an acknowledged ping, the acknowledgment of the next one is delayed, because some clients ping
-        # after every response. These are the delay in seconds, the payload of the delayed ping (or b""), and
-        # the time until which a new ping is delayed.
+        # A ping that arrives soon after the previous acknowledgment is acknowledged late. This slows down
+        # clients that ping after every response, and so saves system calls. These are the delay in seconds,
+        # the payload of the delayed ping (or b""), and the time until which a new ping is delayed.
         self._ping_delay_seconds = limits.ping_delay_seconds
         self._delayed_ping = b""
         self._delays_pings_until = 0.0
@@ -173,8 +174,8 @@ class ControlFrames:
     def _acknowledge_or_delay(self, payload: bytes) -> None:
         """Acknowledges a ping, or delays that if the previous acknowledgment was recent.
 
-        If a ping is already being delayed, both are acknowledged at once. The event PING_DELAYED asks its
-        handler to call `answer_ping` after that many seconds.
+        If a ping is already being delayed, both are acknowledged at once. A delay causes a PING_DELAYED
+        event, whose value is the seconds after which its handler must call `answer_ping`.
         """
         # The connection stores the current time in the limiter before it parses input.
         now = self._overhead.now

@@ -2,9 +2,11 @@
 
 The other `*_flags` modules contribute groups of flags. By default the masters keep the cluster's state in an
 "embedded" store, which they replicate with Raft over their peer addresses; the alternative is an external
-etcd. `options` has an attribute with the value of each flag, and `given_flags` has the names of the flags
-that were set explicitly. The "leader" is the master that runs the controllers, and an "agent" is a node's
-daemon, like the kubelet.
+etcd. The "leader" is the master that runs the controllers, and an "agent" is a node's daemon, like the
+kubelet.
+
+In the functions here, the argument `options` has an attribute with the value of each flag, and `given_flags`
+has the names of the flags that were set explicitly.
 """
 
 from collections.abc import Mapping
@@ -210,7 +212,8 @@ def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
             f"--processes={settings.processes} is for the embedded store: on etcd, start more masters instead"
         )
     settings = security_flags.with_security(settings, options, join)
-    # A virtual IP is held by one ready master at a time. The cluster address is the one for kubeconfigs.
+    # --virtual-ip is an IP address that one ready master at a time holds. --cluster-address is the address to
+    # put into kubeconfigs, such as that of a load balancer in front of the masters.
     return address_flags.with_addresses(settings, options.virtual_ip, options.cluster_address)
 
 

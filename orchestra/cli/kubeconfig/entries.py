@@ -111,6 +111,7 @@ async def build_entries(
     user = (await client.whoami()).name
     is_open = user == UNSECURED.name
     is_owner = user.startswith(LOCAL_PREFIX)
+    # The cluster's CA certificates, as PEM.
     authorities = b"" if is_open else await client.authorities()
     if is_open:
         # A dummy token: clients reject a plugin that returns no credentials.
@@ -228,6 +229,7 @@ def _base64(pem: bytes) -> str:
 
 
 def _cluster_entry(address: str, authorities: bytes, *, is_in_certificate: bool) -> dict[str, str]:
+    """Returns the kubeconfig's cluster. `is_in_certificate`: the server's certificate names this address."""
     if not authorities:
         return {"server": f"http://{address}"}
     cluster = {"server": f"https://{address}", "certificate-authority-data": _base64(authorities)}

@@ -2,9 +2,9 @@
 
 Orchestra's own provisioner keeps each volume's data on one node. A "task" is a move to another node, a
 snapshot, a restore or a snapshot removal of the volume of one PersistentVolumeClaim ("claim"). It is stored
-in the volume's "record" (`Copies`), an annotation of the PersistentVolume that lists the copies of its data
-and has at most one task at a time. A controller in the leading master (control plane server) does the work,
-so a task continues after the command has ended.
+in the volume's "record" (`Copies`), an annotation of the PersistentVolume that lists the volume's snapshots
+and its replica on another node, and has at most one task at a time. A controller in the leading master
+(control plane server) does the work, so a task continues after the command has ended.
 
 A `Session` holds the flags (`options`), the API client and the output of one run of a command.
 """
@@ -108,7 +108,10 @@ class ClaimedVolume:
         return await self.update_record(change)
 
     async def follow(self, volume: str, task: Task, *, quietly: bool = False) -> record.TaskOutcome:
-        """Prints a task's stages until it ends, and returns the result. `quietly` prints only problems."""
+        """Prints a task's stages until it ends, and returns the result.
+
+        `volume` is the name of the PersistentVolume. `quietly` prints only problems.
+        """
         session = self.session
         printed_lines = set()
 

@@ -78,7 +78,7 @@ async def nearest_node_message(session: Session, pod: core.Pod) -> str:
 async def scheduling_hint(session: Session, obj: ApiObject) -> list[str]:
     """Returns why a pod, or a pod of a workload, cannot be scheduled. It returns no lines if all can.
 
-    It raises no ApiError, because the lines only add to another answer.
+    It raises no ApiError, because the lines only add to the output of a command, which must not fail for it.
     """
     try:
         obj = await session.client.get(kind_of(obj), obj.metadata.namespace, obj.metadata.name)
@@ -89,7 +89,8 @@ async def scheduling_hint(session: Session, obj: ApiObject) -> list[str]:
         from orchestra.control.why.query import explain_scheduling
 
         try:
-            # No object comes from a file. With `may_write`, the simulation would send dry-run creates.
+            # `files` is for objects that come from manifests, and this one is from the cluster. With
+            # `may_write`, the simulation would send dry-run creates to see what admission does to new pods.
             (result,) = await explain_scheduling(
                 ClusterReader(session, limit=_LISTED_MAX), [obj], files={}, may_write=False
             )

@@ -29,8 +29,8 @@ async def wait_for_last_copies(
 ) -> None:
     """Returns when no last copy is under way, and warns of each that has failed. Raises: ApiError.
 
-    waiting: is kept up to date with a description and a state for each unfinished copy, for the caller's
-    message after a timeout.
+    waiting: is kept filled with an entry {"the last copy of claim NAMESPACE/NAME": "it is under way"} for
+    each unfinished copy, for the caller's message after a timeout.
     """
     pause, pause_max = _POLL_SECONDS
     reported = set[str]()

@@ -77,7 +77,8 @@ def _serve(token: str, control: socket.socket, sockets: "list[socket.socket]") -
             data, sender = ready.recvfrom(256)
             if data == token.encode():
                 has_received = True
-                # The reply only lets the sender finish early. The step "stop" reports the actual result.
+                # The reply only lets the sender finish early. Even if it is lost, the step "stop" reports
+                # that a datagram has arrived.
                 with contextlib.suppress(OSError):
                     ready.sendto(b"!", sender)
 

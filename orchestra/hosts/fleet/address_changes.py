@@ -2,8 +2,9 @@
 
 `orchestra fleet up`, which installs a cluster on the hosts that an inventory file lists, calls it. Masters
 (the control plane) know each other by address, and agents (one on each node) remember the masters' addresses.
-Both are restarted over SSH with a temporary flag in their settings that gives them the new addresses. MASTER
-and AGENT name these two services of a host, and `configure` writes a service's settings file.
+Both are restarted over SSH with a temporary flag in their settings that gives them the new addresses:
+`initial-cluster` for a master, and `master` for an agent. MASTER and AGENT name these two services of a host,
+and `configure` writes a service's settings file. `fleet.cluster` queries the running cluster.
 
 `fleet.remotes` has all hosts, and `fleet.working` those on which this command has not failed so far. A host's
 `installed` describes the installation that is on the host now, and its `desired_*` methods return what the
@@ -33,8 +34,8 @@ async def readdress_masters(fleet: FleetOperation) -> bool:
     async def restart(remote: RemoteHost) -> None:
         remote.show_step(f"moving its master from {remote.installed.address} to {remote.address}")
         address = host_port(remote.address, API_PORT)
-        # Only the addresses change here. Other changed settings are applied later, with a rollback on
-        # failure.
+        # Only the addresses change here. A later step of `fleet up` applies other changed settings, with a
+        # rollback on failure.
         settings = {
             **remote.installed.settings[MASTER],
             **remote.desired_address_settings(),
@@ -72,7 +73,8 @@ async def redirect_agents(fleet: FleetOperation, *, all_agents: bool) -> None:
         if is_running and remote.name in ready:
             return
         remote.show_step("telling its agent where the masters are" if is_running else "starting its agent")
-        # A running agent keeps its settings here, so that changes get a health check and a rollback later.
+        # A running agent keeps its installed settings here. A later step of `fleet up` applies changed ones,
+        # with a health check and a rollback on failure.
         settings = remote.installed.settings[AGENT] if is_running else remote.desired_settings(AGENT)
         settings = _without(settings, "master")
         await remote.configure(AGENT, {**settings, "master": masters})

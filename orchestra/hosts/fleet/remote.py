@@ -109,8 +109,9 @@ class RemoteHost:
     def address(self) -> str:
         """The address at which the other hosts reach this one.
 
-        That is the inventory's if it has one, else the one that the master advertises if the machine still
-        has it, else the detected one.
+        That is the inventory's if it has one. Otherwise it is the one that the installed master advertises
+        (`installed.address`), unless the machine has certainly lost it. The last resort is the one that
+        `inspect` has detected as the most likely (`facts.address`).
         """
         advertised = "" if self.facts.lacks_address(self.installed.address) else self.installed.address
         return self.host.address or advertised or self.facts.address

@@ -1,15 +1,16 @@
 """Gives the child processes of a master access to the key-value store in the parent process.
 
-`LinkedStore` implements the `Store` interface in a child, and `StoreService` answers its calls in the parent.
-They talk over the *link* (`link.py`), a socket pair for remote procedure calls: `call` waits for a result,
-`notify` does not, and `open_stream` iterates over a generator in the other process. The link sends all
-messages of one event loop iteration together, as a *frame*.
+A *master* is a control plane server. `LinkedStore` implements the `Store` interface in a child, and
+`StoreService` answers its calls in the parent. They talk over the *link* (`link.py`), a socket pair for
+remote procedure calls: `call` waits for a result, `notify` does not, and `open_stream` iterates over a
+generator in the other process. The link sends all messages of one event loop iteration together, as a
+*frame*.
 
 The store has the operations of etcd's API, whose names and arguments it shares, such as `prev_kv`.
 
 A reader of a watch must know up to which revision it has seen all events, even if none matched. So whenever
-the revision has changed, the parent's next frame carries a trailer: the revision, and the numbers of the
-watches that have sent all their events up to it.
+the revision has changed, the parent's next frame carries a trailer: the revision, and the watches that have
+sent all their events up to it. A watch is identified by a number, which the child chooses.
 """
 
 import itertools
@@ -53,7 +54,7 @@ class StoreService:
         self._store = store
         # The child's open watches, by the number that the child has given them.
         self._watches: dict[int, Watch] = {}
-        # The child calls these attributes like methods.
+        # The link serves a child's call by calling this object's attribute of the same name.
         self.range = store.range
         self.txn = store.txn
         self.compact = store.compact
@@ -180,7 +181,7 @@ class LinkedWatch:
         return batch
 
     def request_progress(self) -> None:
-        """Requests a batch soon, a bookmark if there are no events."""
+        """Requests a batch soon, even an empty one, which only reports the revision that was reached."""
         self._link.notify("request_progress", self._number)
 
     def close(self) -> None:

@@ -1,8 +1,9 @@
 """The rules for writing a custom object, in addition to the rules for all metadata.
 
 They cover the status subresource, validation against the schema, and warnings about finalizers.
-`orchestra.store.objects.custom.operations` calls them with objects in the request's API version (`form`). An
-object's "content" is its JSON without apiVersion, kind and metadata.
+`orchestra.store.objects.custom.operations` calls them with objects in the request's API version. The argument
+`form` describes the custom kind in that version, including its schema. An object's "content" is its JSON
+without apiVersion, kind and metadata.
 
 Source: k8s.io/apiextensions-apiserver/pkg/registry/customresource.
 """

@@ -51,7 +51,11 @@ _LOSS_OF_A_PAIR: Final = (
 
 
 def send_only_nodes(ready: Sequence[core.Node]) -> list[str]:
-    """Returns the names of the nodes that are not ready, and that can send packets but receive none."""
+    """Returns the names of the nodes that are not ready, and that can send packets but receive none.
+
+    It reads the reports of the `ready` nodes. PacketsDoNotArrive means that the reporting node gets packets
+    from the node `fault.peer`, but that its own packets do not arrive there.
+    """
     senders = {
         fault.peer for _, fault in _reported_faults(ready) if fault.type is PathFaultType.PacketsDoNotArrive
     }
@@ -69,7 +73,8 @@ def _reported_faults(nodes: Sequence[core.Node]) -> Iterator[tuple[str, PathFaul
 def path_findings(ready: Sequence[core.Node]) -> Iterator[Finding]:
     """Yields the faults between the ready nodes.
 
-    Both nodes of a broken path report it. The node with the most broken paths is named as their common cause.
+    Both nodes of a broken path may report it. The node with the most broken paths is named as their common
+    cause.
     """
     names = {node.metadata.name for node in ready}
     reports = [(node, fault) for node, fault in _reported_faults(ready) if fault.peer in names]

@@ -1,8 +1,8 @@
 """Exact quantities by resource name, for the arithmetic of ResourceQuotas and LimitRanges.
 
 `meta.Quantity` is the API's protobuf message, which holds a text such as "500m". `Quantity` is the parsed
-number: `nanos` is the amount in billionths, and `value()` in whole units. It also has a format for printing,
-which is decimal by default and from `quantity_of`, and binary from `quantity_of_bytes`.
+number: `nanos` is the amount in billionths, and `value()` in whole units. It also has a format for printing.
+`Quantity(nanos)` and `quantity_of` give the decimal format (M, G), and `quantity_of_bytes` the binary one.
 """
 
 from collections.abc import Mapping
@@ -39,7 +39,7 @@ def _quantity(name: str, amount: int) -> Quantity:
 def in_shortest_format(amount: Quantity) -> Quantity:
     """Returns the amount in binary format (Mi, Gi) if that is exact and shorter, and otherwise in decimal.
 
-    A quantity otherwise inherits its format, so the text of a sum would depend on the order of its terms.
+    A sum has the format of its first nonzero term, so without this its text would depend on the terms' order.
     """
     decimal = Quantity(amount.nanos)
     binary = quantity_of_bytes(amount.value())

@@ -1,6 +1,6 @@
 """Finds the names of the NetworkPolicies that select a pod, without evaluating their rules.
 
-The scheduler uses it to keep such pods off nodes that cannot enforce policies.
+The scheduler uses it to keep a pod that any policy selects off the nodes that cannot enforce policies.
 """
 
 from collections.abc import Iterable, Iterator

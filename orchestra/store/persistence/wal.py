@@ -231,7 +231,7 @@ class Wal:
         self._ended = self._segments[-1]
 
     def _writable_segment(self) -> tuple[_Segment, WritableFile]:
-        """The segment to write to, and its file: the last one, or a new one if that is full."""
+        """The segment to write to, and its file: the last one, or a new one if that is full or ended."""
         if (
             self._segments
             and self._segments[-1].size < self._segment_bytes

@@ -1,4 +1,4 @@
-"""The wire format of the cluster DNS server: decodes and encodes DNS messages, for clients and for resolvers.
+"""Decodes and encodes the messages that the cluster DNS server exchanges with clients and upstream resolvers.
 
 dnslib does most of the work. This module adds the checks and limits that dnslib lacks, and truncation.
 
@@ -56,7 +56,7 @@ class MalformedMessage(Exception):
 
 
 class DnsQuestion(NamedTuple):
-    """The parts of a query that its answer depends on, and so the key of the cache."""
+    """The parts of a query that its answer depends on. `cache.py` stores upstream answers under this key."""
 
     # The name, in lower case.
     name: Name

@@ -1,7 +1,8 @@
 """The entry point of the spawner, the parent process of all containers on a node, like containerd's shim.
 
-It outlives the agent, whose requests it serves on a socket. `runtime.launcher` builds the command line. At an
-upgrade, the older spawner executes this program in its own process, and passes on its state (see `reexec`).
+It outlives the agent (Orchestra's kubelet), whose requests it serves on a socket. `runtime.launcher` builds
+the command line. At an upgrade, the older spawner executes this program in its own process, and passes on its
+state (see `reexec`).
 """
 
 # Older agents and spawners run `main` from this path, so its name and its arguments must not change.
@@ -36,8 +37,8 @@ def main(arguments: list[str]) -> int:
     # this node's processes and cgroups from others on the machine. RUNTIME is `namespaces` to isolate
     # containers in Linux namespaces, `host` not to, or `auto` to do so if possible. LINGER_SECONDS is how
     # long containers keep running without an agent. READY_FD gets "+", or "!" and an error message. P1 to P3
-    # are the directories of Orchestra and of its Python, which containers can see. The HIDDEN directories are
-    # hidden from containers.
+    # are the directory that contains the package `orchestra`, and Python's `sys.prefix` and
+    # `sys.base_prefix`; they stay visible in containers. The HIDDEN directories are hidden from containers.
     build, mode, *words = arguments
     # Files for a pod have to be readable by its containers' users.
     os.umask(0o022)

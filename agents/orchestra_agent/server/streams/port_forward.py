@@ -1,7 +1,8 @@
 """Relays one TCP connection between a master and a port of a pod or of the node. `dispatcher.py` calls it.
 
 A master is a control plane server. The relay serves port-forward, the API's proxy subresources, and the
-masters' own calls to webhooks and aggregated API servers. A pod's `PodWorker` is the object that runs it.
+masters' own calls to webhooks and aggregated API servers. The "client" is the program that wants the
+connection, such as kubectl or the master itself. A `PodWorker` runs one pod on this node.
 
 A `StreamCall` is the gRPC stream to the master. Its `send` sends one message with the given fields: `opened`
 once connected, then `data`, and `data_end` at the end of the output. Its `receive` starts a task that passes
@@ -68,15 +69,17 @@ async def _relay(call: StreamCall, connection: socket.socket) -> None:
 async def _connect_to_pod(worker: "PodWorker", port_request: streams.PortRequest) -> socket.socket:
     """Connects to a container port of a pod, from inside the pod's network namespace.
 
-    On a node without a pod network, a declared container port may really be another port of the node.
+    If the pod shares the node's network, its container may listen on a port that the node has chosen, instead
+    of the declared containerPort.
     """
     # The pod's attachment to the network. Its `addresses` are the pod's IP addresses, the primary one first,
     # and its `call_in_namespace` calls a function in the pod's network namespace.
     network = worker.network
     port = port_request.port
     address = network.addresses[0]
-    # `network.ports` has the containers' declared ports. `host_port` is the port on which the container
-    # really listens for one, and `host` its IP address if it has a particular one.
+    # `network.ports` has the declared ports of each container. In each, `host_port` is the port on which the
+    # container really listens, whether or not the pod has a hostPort. `host` is the IP address on which it
+    # listens, or "" if it has no particular one.
     declared = [p for ports in network.ports.values() for p in ports if p.container_port == port]
     addresses = [(declared[0].host or address, declared[0].host_port)] if declared else [(address, port)]
     # `proxy` is set if the connection is for one of the API's proxy subresources.

@@ -1,14 +1,18 @@
-"""Saves the newest known version of each PersistentVolume object whose data is on this node.
+"""Saves the newest known PersistentVolume object of each volume whose data is on this node.
 
-If the masters' store is restored from an old backup, it may lack a volume or have an outdated version of it.
-The node then reports its saved object, from which the master learns where the data is. The object of a volume
-that was moved away or erased is kept for a while too, since it explains why the folder is gone.
+If the store of the masters (the control plane servers) is restored from an old backup, it may lack a volume
+or have an outdated object for it. The node then reports its saved object, from which the master learns where
+the data is. The object of a volume that was moved away or erased is kept for a while too, since it explains
+why the data is gone.
 
 Each object is a file in DATA_DIR/held. In memory they are in `last_known` of the catalog, which is the
 agent's cache of the volumes that the master lists. The catalog's `erased` has the volumes that this node has
 erased, but that a restored store lists again; the node reports an error for them instead of setting them up.
-A volume's "version" is a counter in an annotation, which unlike the resourceVersion can be compared across a
-restore. `catalog.is_outdated` is true if the master's object has a lower version than the saved one.
+
+An object's "version" consists of two counters in an annotation, and the capacity. It rises when the volume
+grows, when its data is replaced or moved, and when the record of its snapshots and its replica is rewritten.
+Unlike the resourceVersion, it can be compared across a restore. `catalog.is_outdated` is true if the master's
+object has a lower version than the saved one.
 
 A volume is "marked for erasure" after a user has deleted it or its claim, if its reclaim policy is Delete.
 Its "home" is its folder on the node, which has the data in a subfolder.
@@ -66,8 +70,9 @@ class KnownVolumes:
         self._catalog = catalog
         self._report = report
         self._folder = data_dir / FOLDER
-        # The catalog's dictionary of volumes and a copy of it, as of the last comparison. The catalog
-        # replaces the dictionary for each new session with a master, and an object for each update of it.
+        # The dictionary `catalog.volumes` itself, and a shallow copy of it, as of the last `_compare`. The
+        # catalog gets a new dictionary for each session with a master, and a new object for each update of a
+        # volume, so `is` detects both.
         self._catalog_volumes: object = None
         self._seen: dict[str, storage.PersistentVolume] = {}
         self._unsaved: set[str] = set()
@@ -109,7 +114,7 @@ class KnownVolumes:
                 self._on_volume_received(name, volume)
 
     def _on_volume_received(self, name: str, volume: storage.PersistentVolume) -> None:
-        """Saves a version that the master has sent, or reports the saved version if that is newer."""
+        """Saves an object that the master has sent, or reports the saved object if that is newer."""
         catalog = self._catalog
         known = self._catalog.last_known.get(name)
         catalog.erased.discard(name)
@@ -117,7 +122,7 @@ class KnownVolumes:
             if known.metadata.uid == volume.metadata.uid and not self._has_data(known):
                 catalog.erased.add(name)
                 return
-            # The data was not erased yet, or is restored, or this is a new volume. The master's version wins.
+            # The data was not erased yet, or is restored, or this is a new volume. The master's object wins.
             del catalog.last_known[name]
             known = None
         # The annotation PROVIDED is set once the volume's node has created its folder. The holders are the

@@ -1,8 +1,8 @@
 """The node's side of dynamic provisioning: creates, resizes and erases local PersistentVolumes.
 
-It reconciles the disk with the volumes that the master has sent (`catalog.py`), and reports each result to
-the master. It erases a volume only if the master has marked it for erasure, which happens after a user has
-deleted the volume or its claim, and never because the master does not list it.
+It reconciles the disk with the volumes that the master (a control plane server) has sent (`catalog.py`), and
+reports each result to the master. It erases a volume only if the master has marked it for erasure, which
+happens after a user has deleted the volume or its claim, and never because the master does not list it.
 """
 
 import asyncio
@@ -36,7 +36,7 @@ class VolumeFolders(Protocol):
         ...
 
     async def erase(self, volume: storage.PersistentVolume) -> None:
-        """Removes the volume's directory, with its data, copies and snapshots."""
+        """Removes the volume's directory, with its data, its snapshots, and data copied from other nodes."""
         ...
 
 
@@ -57,7 +57,7 @@ class VolumeProvisioner:
         self._catalog = catalog
         self._folders = folders
         self._report = report
-        # For each volume, the version of its object that was last reconciled, compared by identity. Every
+        # For each volume, the PersistentVolume object that was last reconciled, compared with `is`. Every
         # update from the master, also the complete list after a reconnect, brings a new object and so a new
         # reconciliation.
         self._reconciled: dict[str, storage.PersistentVolume] = {}
@@ -93,11 +93,13 @@ class VolumeProvisioner:
     def _volume_to_reconcile(self, name: str) -> storage.PersistentVolume | None:
         """Returns the volume if this node has to provision or erase it now, and otherwise None."""
         volume = self._catalog.volumes.get(name)
-        # The catalog is current once a master has sent its complete list. Until then it is a copy from disk.
+        # The catalog is current once a master has sent its complete list. Until then it has the objects that
+        # the agent saved on disk earlier.
         if volume is None or not self._catalog.is_current or self._reconciled.get(name) is volume:
             return None
         if self._catalog.is_outdated(name):
-            # The master lists an older version than this node has seen, and has to catch up first.
+            # The master's object is older than one that this node has seen, as after a restore from a backup.
+            # The master has to catch up first.
             return None
         if volumes.is_marked_for_erasure(volume):
             # Holders are the nodes with the data or a copy of it. Users are pods that may have it open.
@@ -125,7 +127,7 @@ class VolumeProvisioner:
                 self._reconciled[name] = volume
 
     async def _wait_for_update(self, volume: storage.PersistentVolume, seconds: float) -> None:
-        """Waits until the master sends another version of the volume, but at most `seconds`."""
+        """Waits until the master sends an update of the volume, but at most `seconds`."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 await self._catalog.wait_for(

@@ -49,8 +49,8 @@ def server_arguments(keepalive: Keepalive, request_bytes_max: int, response_byte
         ("grpc.absolute_max_metadata_size", METADATA_BYTES_MAX * 2),
         ("grpc.max_concurrent_streams", STREAMS_PER_CONNECTION_MAX),
         *_keepalive_arguments(keepalive),
-        # gRPC counts more frequent pings as abuse. Node agents (like the kubelet) ping every second, so
-        # clients may ping up to twice as often as the server does.
+        # gRPC counts more frequent pings as abuse. By default, node agents (like the kubelet) and the server
+        # both ping every second. Half of the server's interval leaves a margin for pings that arrive early.
         ("grpc.http2.min_ping_interval_without_data_ms", keepalive.interval_ms // 2),
         ("grpc.http2.max_ping_strikes", 10),
         # Two servers must not share a port by accident.
@@ -62,8 +62,8 @@ def _keepalive_arguments(keepalive: Keepalive) -> Arguments:
     return [
         ("grpc.keepalive_time_ms", keepalive.interval_ms),
         ("grpc.keepalive_timeout_ms", keepalive.timeout_ms),
-        # This applies to all pings. If it were longer than the keep-alive's timeout, it would take
-        # precedence.
+        # The timeout of all pings. If it were longer than `keepalive_timeout_ms`, gRPC would wait that long
+        # for the answer to a keep-alive ping too.
         ("grpc.http2.ping_timeout_ms", keepalive.timeout_ms),
         ("grpc.keepalive_permit_without_calls", int(keepalive.without_calls)),
         ("grpc.http2.max_pings_without_data", 0),

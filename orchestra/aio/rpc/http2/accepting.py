@@ -29,7 +29,8 @@ _TLS: Final = 0x16
 _HTTP1_REQUEST: Final = re.compile(rb"[A-Z]{3,7} /")
 # The shortest time between two log lines about the same reason for a refusal.
 _LOG_SECONDS: Final = 10.0
-# The time for handshakes in one event loop iteration. Each of a handshake's two steps takes 1 to 3 ms.
+# The time for handshakes in one event loop iteration. A handshake has two steps of 1 to 3 ms each: handling
+# the ClientHello, and handling the client's reply to the server's answer.
 _HANDSHAKE_BUDGET_SECONDS: Final = 0.006
 # With more connections than this, each further TLS connection uses small buffers.
 _LARGE_BUFFER_CONNECTIONS_MAX: Final = 256
@@ -126,8 +127,8 @@ class Acceptor:
     def accept_at(self, listener: socket.socket) -> asyncio.Protocol:
         """Works like `accept`, and also accepts further connections that wait at the listening socket.
 
-        uvloop accepts only one connection in each iteration, so a busy server would need ten seconds for a
-        thousand clients.
+        uvloop accepts only one connection in each event loop iteration, so a busy server would need ten
+        seconds for a thousand clients.
         """
         asyncio.get_running_loop().call_soon(self._accept_more, listener)
         return self.accept()
@@ -152,7 +153,7 @@ class Acceptor:
             connected.close()
 
     def queue_handshake(self, pending: "PendingConnection", data: bytes, *, has_begun: bool = False) -> None:
-        """Queues a connection's handshake data, which `_run_handshakes` processes in a later iteration."""
+        """Queues handshake data, which `_run_handshakes` processes in a later event loop iteration."""
         queue = self.begun_handshakes if has_begun else self.new_handshakes
         queue[pending] = queue.get(pending, b"") + data
         if not self._is_scheduled:

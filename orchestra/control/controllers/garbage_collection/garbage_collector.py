@@ -79,8 +79,9 @@ class GarbageCollector:
         apis.on_change = self._changed
         apis.on_kind_listed = self._remote_kind_listed
         apis.on_unwatched = self._queue_waiting_owners
-        # `subscribe_all` below already calls the handler, which then finds this mapping empty. That is
-        # harmless, because `all_keys` later finds the objects that need work.
+        # Before it returns, `subscribe_all` below calls `_changed` for the objects that are already cached,
+        # which then finds this mapping empty. That is harmless, because the keys that `all_keys` returns are
+        # queued when the controller starts.
         self._caches: Mapping[Kind, Informer] = {}
         # For each kind of which an object has had an owner: the (group, kind) of those owners. Only the
         # caches of these kinds are searched for dependents.
@@ -112,7 +113,10 @@ class GarbageCollector:
         return awaits_dependents(metadata)
 
     def has_work_for(self, kind: Kind) -> bool:
-        """Whether an object may still have to be deleted or orphaned because of an owner of this kind."""
+        """Whether an object may still have to be deleted or orphaned because of an owner of this kind.
+
+        The controller that finalizes deleted CustomResourceDefinitions asks this.
+        """
         is_synced = all(cache.synced.is_set() for cache in self._caches.values())
         return not is_synced or bool(self._dependents_of_kind(kind))
 
@@ -317,7 +321,8 @@ class GarbageCollector:
             # `defined` keeps that list in step with the CustomResourceDefinitions.
             await self._objects.defined.catch_up()
             if isinstance(obj, RemoteObject):
-                # A remote object's resourceVersion is not from our store. Any list returns our revision.
+                # A remote object's resourceVersion is not a revision of the cluster's database. Listing any
+                # kind in that database returns its current revision.
                 revision = (await self._objects.list(API_SERVICE, limit=1)).revision
             else:
                 revision = int(obj.metadata.resourceVersion)

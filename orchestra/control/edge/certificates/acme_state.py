@@ -46,7 +46,8 @@ def _decode(value: bytes) -> StateRecord:
 class RecordStore(Mapping[str, StateRecord]):
     """A group of records, cached in memory. Only the leader can write them.
 
-    `scope` names the group, such as the records of one ACME server, and is a part of their keys.
+    `scope` names the group, such as the records of one ACME server. The record under KEY in this mapping is
+    stored as /orchestra/certificates/SCOPE/KEY. The arguments named `key` here are without that prefix.
     """
 
     def __init__(self, objects: ObjectStore, scope: str) -> None:

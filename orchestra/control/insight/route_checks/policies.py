@@ -40,7 +40,7 @@ _ADVICE: Final = (
 
 
 class ProxyPolicies:
-    """One pass over the policies. It caches their selectors, so create a new one for each pass."""
+    """Checks pods for one diagnosis. Its index of the policies is never updated, so do not keep it longer."""
 
     def __init__(self, sources: InsightSources) -> None:
         self._sources = sources
@@ -64,7 +64,8 @@ class ProxyPolicies:
         isolating = []
         # NetworkPolicies are additive, so they can be evaluated one at a time.
         for name in names:
-            # Let other tasks run if long responses have used up their time in this event loop iteration.
+            # All tasks that compute long API responses share a time budget in each event loop iteration. If
+            # it is spent, this waits for a later iteration.
             await yield_if_due(for_response=True)
             if (policy := self._policies.get(namespace, name)) is None:
                 continue
@@ -100,7 +101,10 @@ class ProxyPolicies:
 
     @cached_property
     def _proxy(self) -> TrafficEndpoint:
-        """The source of the connection: a node's proxy, with the addresses that an ipBlock may allow."""
+        """The source of the connection: the proxy of the first node that runs one and has a pod CIDR.
+
+        A node is needed because an ipBlock may allow the proxy by its address, which is in that CIDR.
+        """
         # The state of the Ingress and Gateway controllers, or None if the cluster has had no routes yet.
         edge = self._sources.edge()
         # These are the names of the nodes that run the proxy.

@@ -28,6 +28,7 @@ class NodeAffinity:
     def score(self, candidates: Candidates) -> NodesByValue:
         """Sums the weights of the preferred terms that a node matches, as a percentage of the best sum."""
         # `view` is the scheduler's model of the cluster, and `nodes` is the set that has passed the filters.
+        # Free capacity is not among those filters, so some of these nodes may lack room for the pod.
         view, shape, nodes, _ = candidates
         if shape.affinity is None:
             return {}

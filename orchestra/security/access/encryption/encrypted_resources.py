@@ -15,8 +15,8 @@ from orchestra.objects import names
 from orchestra.objects.kinds import KINDS, PERSISTENT_VOLUME, REGISTRY, SECRET
 from orchestra.pb import trust_v1_pb2 as pb
 
-# The limit for added resources. Restoring a backup without its encryption keys deletes all encrypted
-# resources in one transaction, and the number of operations in a transaction is limited.
+# The limit for added resources. Restoring a backup without its encryption keys deletes the objects of all
+# encrypted resources in one transaction, and the number of operations in a transaction is limited.
 RESOURCES_MAX: Final = 100
 
 _BUILT_IN: Final = {kind.resource: kind for kind in KINDS}

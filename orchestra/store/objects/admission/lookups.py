@@ -1,8 +1,8 @@
 """A cache of the other objects that admission plugins read, such as Namespaces and PriorityClasses.
 
-The cache needs no watch. Each lookup adds a precondition to the write request: a comparison that holds while
-the cached result is current. The write's transaction checks it. If it fails, the writer calls `forget` and
-retries. So admission nearly never reads the store, and yet no API server acts on an outdated object.
+The cache needs no watch. Each use of an entry adds a precondition to the write request: a comparison that
+holds while the entry is current. The write's transaction checks it. If it fails, the writer calls `forget`
+and retries. So admission nearly never reads the store, and yet no API server acts on an outdated entry.
 
 The store has etcd's data model: `Compare`, `Range` and `KeyValue` correspond to etcd's messages, and the
 target MOD is a key's mod_revision. `GuardedStore` is the client through which the store is read here.
@@ -22,8 +22,8 @@ from orchestra.store.objects.options import WriteOptions
 # The size limit of the cache, counted in bytes of encoded objects, and the overhead counted for each entry.
 CACHE_BYTES: Final = 1 << 20
 _ENTRY_BYTES: Final = 400
-# A list of more objects is not cached but read for each write, because each object needs a comparison, and a
-# transaction may have only 128.
+# A list of more than this many objects is read for each write, and is neither cached nor a precondition. Each
+# object would need a comparison, and a transaction may have only 128.
 _COMPARED_MAX: Final = 16
 
 
@@ -75,8 +75,8 @@ class LookupCache:
             found: ObjectT = entry.objects[0]
             return found
         if request.dry_run:
-            # An earlier manifest of the same dry run may create the object, which is then not stored. The
-            # client sends such "planned" objects along with the request.
+            # When a client dry-runs several manifests, an earlier one may define this object, but a dry run
+            # stores nothing. So the client sends the objects that it plans to create along with the request.
             return request.write_options.planned_object(kind, namespace if kind.namespaced else "", name)
         return None
 
@@ -96,6 +96,8 @@ class LookupCache:
         only: Callable[[ObjectT], bool] = bool,
     ) -> Sequence[ObjectT]:
         """Returns the objects of a kind, and makes that result a precondition of the write.
+
+        A result of more than _COMPARED_MAX objects does not become a precondition.
 
         only: filters the objects. It must be the same in all calls for a kind, because the result is cached.
         """

@@ -19,8 +19,7 @@ from orchestra.objects.workloads.controller_revisions import (
 from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import apps, core
 
-# A revision is named after its owner, shortened to this length as in Kubernetes, and the hash of its
-# template.
+# A revision is named OWNER-HASH. As in Kubernetes, the owner's name is shortened to this length for that.
 _PREFIX_LENGTH_MAX = 223
 
 
@@ -49,7 +48,7 @@ def revision_for_template(
 
 
 def _has_template(revision: apps.ControllerRevision, wanted: core.PodTemplateSpec) -> bool:
-    """Whether a revision holds this template, even in another format or with an older release's defaults."""
+    """Whether a revision holds this template, even as different JSON or with an older release's defaults."""
     template = template_in(revision)
     return template is not None and same_template(template, wanted)
 
@@ -75,7 +74,8 @@ def revisions_to_delete(
 ) -> list[apps.ControllerRevision]:
     """Returns the old revisions that exceed the limit. A negative limit keeps all.
 
-    `in_use` has the names or hashes of revisions that must stay. They do not count towards the limit.
+    `history` is sorted oldest first. Its last revision must stay, and so must those whose names or hashes are
+    in `in_use`. These do not count towards the limit.
     """
     unused = [r for r in history[:-1] if r.metadata.name not in in_use and hash_of(r) not in in_use]
     return unused[: max(0, len(unused) - limit)] if limit >= 0 else []
