@@ -1,8 +1,8 @@
 """Determines the server, the namespace and the credentials of a command.
 
-Flags take precedence over environment variables, and those over the context in Orchestra's configuration file
-(its equivalent of a kubeconfig). Inside a pod, the files of the mounted service account come last; `pod_file`
-reads one of them. `main.py` calls `resolve_settings` for every command line.
+Flags take precedence over environment variables, and those over the current context in Orchestra's
+configuration file (its equivalent of a kubeconfig). Inside a pod, the files of the mounted service account
+come last; `pod_file` reads one of them. `main.py` calls `resolve_settings` for every command line.
 """
 
 import os
@@ -76,8 +76,9 @@ def resolve_settings(
 def credentials_of(options: Any, server: str) -> Credentials:
     """Returns the credentials for a server, with the overrides from `options`, the parsed flags.
 
-    Without --context, they come from the context that fits the server, from a pod's service account, or from
-    environment variables. Raises: OrchestraError.
+    Without --context, they come from a context that has one of the addresses in `server`, or else from the
+    current context. If the context has no credentials, a pod's service account is used. Environment variables
+    such as ORCHESTRA_TOKEN override both. Raises: OrchestraError.
     """
     found = (
         credentials_of_context(load_config().contexts[options.context])

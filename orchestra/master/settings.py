@@ -104,15 +104,15 @@ class MasterSettings:
     maintenance: MaintenanceSettings = field(default_factory=MaintenanceSettings)
     # Whether a new cluster is created without TLS and authentication. An existing cluster ignores it.
     insecure: bool = False
-    # The file with this master's secret keys. It may be None on etcd, which then holds the keys.
+    # The file with this master's secret keys. It may be None with an external etcd, which then holds them.
     key_file: Path | None = None
-    # The token for joining, with the pinned certificate authority of the cluster.
+    # The token for joining, with the public key of the cluster's certificate authority.
     join_string: JoinString | None = None
     # The secret by which the masters of `initial_cluster` authenticate each other at their first start.
     founding_token: str = field(default="", repr=False)
     # Additional host names and IP addresses for the serving certificate.
     tls_names: tuple[str, ...] = ()
-    # The address for kubeconfigs, which leads to a working master; "" if the cluster has none.
+    # The address for kubeconfigs: a DNS name of all masters, a load balancer or a virtual IP. "" for none.
     cluster_address: str = ""
     # Floating IP addresses, each of which is assigned to one ready master at a time. See `virtual_ip.py`.
     virtual_ips: tuple[str, ...] = ()

@@ -125,8 +125,8 @@ class ObjectsService:
         revision = parse_resource_version(request.resource_version)
         bytes_max = OWN_CLIENT_WATCH_BYTES_MAX if _is_own_client(context) else PAGE_BYTES_MAX
         encoder = _WatchEncoder(request.allow_bookmarks, initial=revision == 0, bytes_max=bytes_max)
-        # This raises Expired if the caller may not see the changes after that revision, because they date
-        # from before the namespace was created.
+        # This raises Expired if the watch would start before the namespace was created, and so could show the
+        # caller the objects of a deleted namespace with the same name.
         await self.open_watches.check_start(
             representation.kind, representation.effective_namespace(request.namespace), revision
         )
@@ -195,8 +195,8 @@ class ObjectsService:
         if not request.field_manager:
             raise BadRequest("a patch of the type APPLY needs a field_manager")
         await representation.check_patch(request)
-        # A patch that takes much work to decode is decoded in a thread. The work is measured in bytes of
-        # text.
+        # A patch that takes much work to decode is decoded in a thread, through the queue named "decoding".
+        # The work is measured in bytes of text.
         is_long = estimate_work_bytes(request.patch) > OFFLOAD_THRESHOLD_BYTES
         manifest = await compute_in_thread_if(is_long, partial(parse_patch, request.patch), "decoding")
         applied, _ = await self._objects.server_apply(

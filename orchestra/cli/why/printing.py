@@ -11,17 +11,20 @@ of the scheduler. Its parts, as this module uses them:
   A "draft" is a pod that does not exist yet and was built from the template.
 - `answer.outcome` has the simulated placements, each with its preemption victims.
 - `answer.pod` is the one pod that is explained in detail. It "is stuck" if it gets no node. `shape` has its
-  resource requests, and `holds` are the reasons that keep it off all nodes. `preemption` is a sentence on
-  whether preemption would help it.
-- `answer.nodes` has each node's reasons for rejecting that pod, or its scores by plugin. The "nearest" node
-  comes closest to fitting. `others` are further nodes that get no pod of a DaemonSet. Nodes with the same
-  sorts of reasons, or the same scores, have the same `similarity_key`.
+  resource requests. `holds` are the reasons that keep it off all nodes, such as scheduling gates or a quota.
+  `preemption` is a sentence on whether preemption would help it.
+- `answer.nodes` has each node's reasons for rejecting that pod, or its scores by plugin. The nodes that fit
+  come first, by descending score. The "nearest" node comes closest to fitting. Nodes with the same sorts of
+  reasons, or the same scores, have the same `similarity_key`. For a DaemonSet, `answer.others` are the nodes
+  that do not fit its pod template and get no pod, unless they are in `answer.nodes`.
 - A reason has a category (`kind`), the resource, taint or label that it is about (`key`), and the `pods` that
   cause it. For a resource, it has the amount that the pod requests (`asked`) and the amount that is `free`.
-- `answer.uses` has the measured usage of each scarce resource: the highest `amount` among a number of `pods`.
-  It `is_peak` if it is the maximum since they started, and not just the current usage.
+- `answer.uses` has an entry for each resource that the nearest nodes lack. `amount` is the highest usage
+  among the object's running pods, and `pods` is how many were measured. `is_peak` means that the amount is
+  the maximum since they started, and not just the current usage.
 - `answer.advice` has the alternative sets of changes that would help. The `outcome.placed` of each is the
-  number of the object's pods that have a node after those changes.
+  number of the object's pods that have a node after those changes. `answer.is_cut_short` means that the
+  search for advice stopped at its work limit.
 
 A parameter `namespace` is the user's default namespace, which suggested commands need not name. `target_of`
 returns an object's name as commands take it, such as `deployment/web`. `align` pads tab-separated columns.

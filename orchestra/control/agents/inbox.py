@@ -55,13 +55,14 @@ class Inbox:
     # Records which agents are connected, for the node lifecycle controller.
     liveness: Liveness
     # Tells a crashed agent, whose pods still run, from a lost machine. After a stream has broken, the node is
-    # reported as lost only if neither its spawner nor a new agent calls within a short time.
+    # reported as lost only if neither its spawner nor a new agent contacts this master within a short time.
     crash_detector: CrashDetector
     # Sends the masters' addresses and the heartbeat interval when they change.
     welcomes: WelcomeSender
     # An agent runs pods that must never run twice, such as those of StatefulSets, only while it has a lease.
     leases: LeaseRenewer
-    # Issues digests of a node's pods, with which an agent can reconnect without exchanging them all again.
+    # Issues a "receipt" to an agent: a hash of the resource versions of its node's pods. If the hash still
+    # matches when the agent reconnects, the pods and their statuses need not be exchanged again.
     receipts: Receipts
     # Sends each agent the pods and other objects that its node needs.
     feed: ObjectFeed
@@ -103,6 +104,8 @@ class Inbox:
         elif kind == "status_report":
             session.pod_reports.enqueue(message.status_report.pods)
         elif kind == "applied":
+            # The agent has applied the batches of updates up to this sequence number. The result is the
+            # version for `_applied`, or None if they were all acknowledged before.
             version = session.outbox.acknowledge(message.applied.sequence)
             if version is not None:
                 self._applied(session, version)
@@ -157,7 +160,7 @@ class Inbox:
         self.liveness.heartbeat(session.node, self.clock.monotonic_ns())
         self.welcomes.send_if_changed(session)
         self._renew_lease(session)
-        # An agent asks for a digest of its pods by sending the id under which it is to be issued.
+        # An agent asks for a receipt by sending the id under which it is to be issued.
         if heartbeat.receipt_id:
             self.receipts.issue(session, heartbeat.receipt_id)
         # Stops the task that stores the node's pod statuses, if it is idle. The next report restarts it.
@@ -182,7 +185,9 @@ class Inbox:
         self.liveness.shutting_down(node, ShutdownDeadlines(ends_ns - critical_ns, ends_ns))
 
     def _applied(self, session: AgentSession, version: int) -> None:
-        """Handles the acknowledgement of all updates up to a version, which counts EndpointSlice changes.
+        """Handles an agent's acknowledgement of updates.
+
+        This master numbers the changes of EndpointSlices, and the agent has applied those up to `version`.
 
         The first acknowledgement is that of the initial snapshot. Only then does the node count as connected,
         because a Ready node must be able to serve its node ports.

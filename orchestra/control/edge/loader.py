@@ -24,8 +24,8 @@ from orchestra.objects.network import gateways
 if TYPE_CHECKING:
     from orchestra.control.edge.context import Edge
 
-# The CustomResourceDefinition of this resource is enough to start its part, which then creates the
-# GatewayClass "orchestra".
+# The Gateway API's part starts as soon as the CustomResourceDefinition of this resource exists, without
+# waiting for an object. The part then creates the GatewayClass "orchestra".
 _GATEWAY_CLASSES: Final = f"gatewayclasses.{gateways.GROUP}"
 log = get_logger("edge")
 
@@ -44,7 +44,8 @@ class EdgeLoader:
     """Starts the parts on demand.
 
     `feed` sends the route table to the agents. An agent stops serving the routes that its copy lacks, so a
-    new leader marks the feed as incomplete until each part that it has to start has caught up.
+    new leader marks the feed as incomplete until each part that it has to start has caught up. Meanwhile, the
+    feed sends no routes, and tells the agents to keep those that they have.
     """
 
     def __init__(self, context: ControllerContext, feed: RouteFeed) -> None:
@@ -86,6 +87,7 @@ class EdgeLoader:
             while unstarted:
                 await self._changed.wait()
                 await self._start_needed_parts(unstarted, tasks)
+            # All tasks here are restarted after a crash, so this waits until `run` is cancelled.
             await tasks.wait_for_failure()
 
     async def _catch_up(self) -> None:

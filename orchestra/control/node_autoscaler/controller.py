@@ -75,7 +75,7 @@ _POLL_SECONDS: Final = 2.0
 _SLICE_NS: Final = 2_000_000
 # After planning, the loop sleeps for this many times the time that planning took, to bound its CPU use.
 _PAUSE_FACTOR: Final = 10
-# One round records an Event of one kind for at most this many pods.
+# One round records Events with the same reason for at most this many pods.
 _EVENTS_MAX: Final = 100
 
 
@@ -105,8 +105,9 @@ class _ProviderRun:
 
 
 class NodeAutoscaler:
-    """Runs a round after each relevant change in the cluster, and periodically while something is timed.
+    """Runs a round after each relevant change in the cluster.
 
+    Rounds also run periodically while there is an open order, a back-off, or an idle or leaving node.
     `space` has the nodes' free disk space for volumes. `is_master` returns whether a master runs on a node.
     """
 
@@ -144,8 +145,8 @@ class NodeAutoscaler:
         self._rounds_left = 0
         # When the last plan was made, in seconds since the epoch.
         self._planned_at = 0
-        # The nodes as the last plan saw them, by name. Writes based on these fail if a node has changed
-        # since.
+        # The nodes as the last plan saw them, by name. A write based on one of them fails with Conflict if
+        # the Node has changed since.
         self._planned_nodes: dict[str, core.Node] = {}
 
     async def run(self) -> None:
@@ -374,6 +375,7 @@ class NodeAutoscaler:
         await self._objects.update(changed)
 
     async def _carry_out(self, plan: ScalingPlan) -> None:
+        # `plan.stages` has the nodes whose stage changes. The stage "" cancels a node's removal.
         for name, (stage, why) in plan.stages.items():
             node = self._planned_nodes[name]
             await self._set_stage(node, stage)
@@ -430,6 +432,7 @@ class NodeAutoscaler:
             "shape": shape.name,
             "add": add,
             "remove": list(remove),
+            # How many machines the shape should have afterwards, including those that were ordered earlier.
             "wanted": len(nodes) + unregistered - len(leaving),
             "nodes": sorted(map(name_of, nodes)),
             "resources": dict(shape.resources),

@@ -57,7 +57,7 @@ _TEMPLATES_MAX = 8
 def json_of(message_type: type[Message], encoded: bytes) -> bytes:
     """Returns an encoded message as compact JSON on one line, without apiVersion and kind.
 
-    Nothing is cached for a type that has a sensitive field, such as Secret. Raises: DecodeError.
+    Nothing is cached for a type with a field that holds secret values, such as Secret. Raises: DecodeError.
     """
     schema = schema_of(message_type)
     if schema.is_custom:
@@ -68,12 +68,16 @@ def json_of(message_type: type[Message], encoded: bytes) -> bytes:
         text = "" if writer is None else f"{{{writer.top_level_members(encoded)[1:]}}}"
     except (_NeedsNormalEncoder, UnicodeDecodeError, RecursionError):
         text = ""
-    # Raw JSON may hold an unpaired surrogate, which `backslashreplace` writes as a valid JSON escape.
+    # The JSON text in a RawExtension or FieldsV1 may hold an unpaired surrogate, which `backslashreplace`
+    # writes as a valid JSON escape.
     return (text or compact(served_json(message_type.FromString(encoded)))).encode(errors="backslashreplace")
 
 
 def _custom_json(message_type: Any, encoded: bytes) -> bytes:
-    """Returns the JSON of a custom object, whose `content` field is JSON text already."""
+    """Returns the JSON of a custom object.
+
+    Its `content` field is JSON text already: an object with all fields but apiVersion, kind and metadata.
+    """
     # b"\n" is the tag of field 1, the metadata.
     size, start = read_varint(encoded, 1) if encoded[:1] == b"\n" else (0, 0)
     content = message_type.FromString(encoded[start + size :]).content
@@ -99,7 +103,7 @@ class _CacheBudget:
     def __init__(self) -> None:
         # The estimated size of all entries, in bytes.
         self.size = 0
-        # Counts the lookups that found no cached value.
+        # Counts the lookups that found no cached value, and the messages that were written from a template.
         self.misses = 0
         # The caches that have entries.
         self._tables: list[dict[Any, Any]] = []
@@ -112,7 +116,8 @@ class _CacheBudget:
                 each.clear()
             self._tables = []
             self.size = size + _ENTRY_BYTES
-        # The cache is appended last, so that another thread that resets the list cannot leave it unlisted.
+        # The entry is stored before its cache is added to `_tables`. In the opposite order, another thread
+        # could reset `_tables` in between, and leave a cache with an entry unlisted.
         was_empty = not table
         table[key] = value
         if was_empty:
@@ -137,7 +142,7 @@ class _FieldCache(dict[bytes, str]):
         self._tag = varint(field.number << 3 | 2)
         self._head = f',"{field.name}":'
         self._is_annotations = field.name == "annotations"
-        # A plain field is no pointer in Go, so Go's `omitempty` leaves out its zero value.
+        # `plain` means that the field is not a pointer in Go, so Go's `omitempty` leaves out its zero value.
         self._omits_zero = field.plain and not field.always_written
         self._write: Callable[[bytes], str] = self._write_by_decoding
         # The items of FIELD_WITH_TYPE_META (volumeClaimTemplates) need an apiVersion and a kind.
@@ -269,7 +274,7 @@ class _Writer:
             _cache_budget.keep(self._templates, len(data), templates, 200)
         for template in templates:
             if (text := template.fill(data)) is not None:
-                # Count a miss, so that no enclosing field caches a value with these new parts.
+                # Count a miss, so that no enclosing field caches its text: this message seldom recurs.
                 _cache_budget.misses += 1
                 return text
         text = self.members(data)

@@ -25,7 +25,8 @@ class ApiServiceStrategy(Strategy[APIService]):
     # update must have a resourceVersion, and a write of the status changes no labels or other metadata.
     update_requires_resource_version = True
     metadata_writable_via_status = ()
-    # The generic check only requires the name to fit into a URL path. `validate` checks the rest.
+    # The name check that all kinds share then only requires the name to fit into a URL path. `validate`
+    # checks the rest.
     name_syntax = "path_segment"
     has_generation = False
     columns = ("NAME", "SERVICE", "AVAILABLE", "AGE")
@@ -47,7 +48,7 @@ class ApiServiceStrategy(Strategy[APIService]):
 
     def validate(self, errors: FieldErrors, obj: APIService) -> None:
         spec = obj.spec
-        # Invalid parts can be of any length, so the message below shows only the first 320 characters.
+        # An invalid version or group can have any length, so the message shows only 320 characters of this.
         name = f"{spec.version}.{spec.group}"
         if obj.metadata.name != name:
             errors.invalid(

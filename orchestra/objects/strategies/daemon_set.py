@@ -3,8 +3,9 @@
 A DaemonSet keeps one pod running on each node that its template allows. The base class in `strategy.py`
 documents each attribute and hook of a strategy.
 
-`errors.with_kubernetes_path` adds the field path that Kubernetes reports for an error. REST clients get that
-path. Orchestra's command line gets ours, which leads to the offending line of a manifest.
+`errors.with_kubernetes_path(our_path, kubernetes_path)` gives an error two field paths. REST clients get the
+one that Kubernetes reports. Orchestra's command line gets ours, which leads to the offending line of a
+manifest.
 """
 
 from collections.abc import Iterator, Sequence
@@ -186,7 +187,10 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
 
 
 def _template_generation(obj: apps.DaemonSet) -> int:
-    """Returns the annotation's value, or 1 if it is missing or not a positive number of at most 18 digits."""
+    """Returns the number in the annotation _TEMPLATE_GENERATION.
+
+    The result is 1 if the annotation is missing, or is not a positive number of at most 18 digits.
+    """
     text = obj.metadata.annotations.get(_TEMPLATE_GENERATION, "")
     return max(1, int(text)) if text.isdecimal() and len(text) < 19 else 1
 
@@ -233,7 +237,7 @@ def _validate_rolling_update(errors: FieldErrors, obj: apps.DaemonSet) -> None:
             f"{_ROLLING_UPDATE_PATH}.maxSurge", shown, "needs `maxUnavailable: 0`, whose default is 1"
         )
     elif uses_surge(obj) and obj.spec.template.metadata.annotations.get(AT_MOST_ONE) == "true":
-        # The annotation forbids two instances of a pod at once, which a surge would create.
+        # The annotation forbids a pod and its replacement to run at the same time, as they do in a surge.
         errors.forbidden(
             f"{_ROLLING_UPDATE_PATH}.maxSurge", f"must be 0 for pods with the annotation {AT_MOST_ONE}"
         )

@@ -2,15 +2,16 @@
 
 Orchestra's own path leads to the offending value, so that the command line can show its line in a manifest.
 Kubernetes often names the enclosing list or map instead, and has a few paths that are not fields at all.
-Programs compare the causes in an error's Status with Kubernetes', so REST clients get Kubernetes' version.
+Programs compare the causes in an error's Status with Kubernetes', so REST clients get "Kubernetes' version"
+of a violation: the same error with Kubernetes' path and reason.
 
 A validation rule states both paths where it creates the violation (`FieldErrors.with_kubernetes_path`). The
 write path in `orchestra.store.objects` selects Kubernetes' version with `as_in_kubernetes`.
 
 A `Violation` is one validation error: the named tuple (path, message, reason). A *lenient* violation breaks a
-rule that Orchestra 0.4.0 did not enforce. It rejects a write through the Kubernetes REST API, and any
-client's write of a custom resource. A write of a built-in kind through Orchestra's own gRPC API succeeds with
-a warning.
+rule that the earlier release Orchestra 0.4.0 did not enforce. It rejects a write through the Kubernetes REST
+API, and any client's write of a custom resource. A write of a built-in kind through Orchestra's own gRPC API
+succeeds with a warning.
 """
 
 from orchestra.base.errors import LenientViolation, Violation
@@ -72,7 +73,8 @@ def with_path_prefix(prefix: str, violation: Violation) -> Violation:
 def as_in_kubernetes(violation: Violation) -> Violation:
     """Returns the violation with Kubernetes' path and reason.
 
-    If Kubernetes' path is shorter, and so less precise, the message ends with Orchestra's own path.
+    If Kubernetes' path is shorter, and so less precise, Orchestra's own path is appended to the message,
+    unless the violation is about a missing required value.
     """
     if isinstance(violation, CombinatorViolation):
         return violation

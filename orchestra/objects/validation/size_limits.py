@@ -2,8 +2,9 @@
 
 Controllers, the scheduler and caches process these items one by one whenever the object changes, and
 meanwhile block the event loop of the control plane server. Kubernetes has no such limits. Ours are several
-times higher than any known workload needs. The object store calls `exceeded_size` when it writes a large
-object, and rejects the write as "Request entity too large" if it exceeds a limit.
+times higher than any known workload needs. The object store calls `exceeded_size` only for an object that is
+large enough to be processed in a thread (about 32 KiB), and rejects the write as "Request entity too large"
+if it exceeds a limit.
 """
 
 from collections import Counter

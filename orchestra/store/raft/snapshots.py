@@ -3,7 +3,8 @@
 The snapshot travels in numbered chunks. The leader keeps a window of unacknowledged chunks, and resends them
 after a timeout. The follower accepts chunks only in order, and starts over when a newer "stream" begins,
 which is one attempt to send a snapshot. A "mark" is the snapshot's metadata: its last index and term, and the
-Raft group's membership at that index.
+Raft group's membership at that index. In a response, `index` is the mark's index, `received` is the number of
+chunks that the follower has accepted, and `done` means that the snapshot is installed or not needed.
 
 A `Progress` is the leader's record of one follower. Its state is SNAPSHOT while the follower needs a
 snapshot, PROBE while the leader searches for the last entry that both logs share, and REPLICATE after that.
@@ -70,6 +71,7 @@ def handle_chunk(state: RaftState, message: SnapshotChunk) -> None:
         incoming.received += 1
         state.chunks.append(message)
         if message.last:
+            # This replaces the log with the snapshot. `undo_install` can restore the old log.
             log.begin_install(mark)
             state.pending_snapshot = mark
             state.incoming_snapshot = None
@@ -77,10 +79,10 @@ def handle_chunk(state: RaftState, message: SnapshotChunk) -> None:
 
 
 def abandon_incoming(state: RaftState, ready: Ready) -> Ready:
-    """Gives up the incoming snapshot, for `RaftCore.abandon_incoming_snapshot`.
+    """Gives up the incoming snapshot because the disk is full, for `RaftCore.abandon_incoming_snapshot`.
 
-    Returns the rest of `ready`. Responses that may rely on the lost chunks are replaced by a refusal, and the
-    leader tries again later.
+    Returns `ready` without its chunks and without the installation. Responses that may rely on the lost
+    chunks are replaced by a refusal, and the leader tries again later.
     """
     if not ready.chunks:
         raise AssertionError("this Ready has no chunks")
@@ -162,11 +164,11 @@ def handle_snapshot_response(state: RaftState, message: SnapshotResponse) -> Non
         return
     if message.done:
         progress.snapshot_refusals = 0
-        # Whichever stream this answers, the follower has all entries up to that index.
+        # Whichever stream this answers, the follower has all entries up to `message.index`.
         if progress.update_match(message.index):
             advance_commit(state)
         if progress.state is ProgressState.SNAPSHOT and progress.match + 1 >= state.log.first_index:
-            # The last common entry is known.
+            # The leader's log has the entry after `match`, so replication can go on without probing.
             progress.become_replicate()
         elif progress.outgoing_snapshot is not None and progress.outgoing_snapshot.stream == message.stream:
             # The entries after the snapshot have been compacted meanwhile. Probing requests a newer snapshot.

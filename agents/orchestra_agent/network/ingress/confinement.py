@@ -14,7 +14,7 @@ from orchestra_agent.node import user_ids
 def detect_environment(
     node: str, program: HAProxyProgram, folder: Path, is_isolated: bool, *, has_relay: bool
 ) -> ProxyEnvironment:
-    """Inspects the machine, and returns the facts that the manifests depend on.
+    """Inspects the machine, and returns the facts for the pod manifests of the proxy and of its relay.
 
     folder: the proxy's folder in the agent's data directory.
     is_isolated: whether the node runs containers in Linux namespaces.
@@ -22,7 +22,7 @@ def detect_environment(
         Unix sockets. That is needed if the pod network is a separate namespace of an agent that is not root.
     """
     program_folders = _folders_of(program)
-    # This is the real root of the machine, and not only root in a user namespace.
+    # True only if the agent is the machine's real root, and not merely root in a user namespace.
     is_root = not user_ids.host_uid()
     # The folders that the proxy's user must be able to enter: without a mount namespace, also their parents.
     required_folders = (
@@ -30,7 +30,8 @@ def detect_environment(
         if is_isolated
         else [each for path in (*program_folders, folder) for each in (path, *path.parents)]
     )
-    # An agent that is not root can switch only to the ids that its user namespace maps: 0 to `count` - 1.
+    # Whether the proxy can run as PROXY_USER_ID, an id reserved for it, instead of as the agent's user. An
+    # agent that is not root can switch only to the ids that its user namespace maps: 0 to `count` - 1.
     can_use_own_user = (is_root or user_ids.agent_namespace.count > PROXY_USER_ID) and all(
         map(_is_world_searchable, required_folders)
     )

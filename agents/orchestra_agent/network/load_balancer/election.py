@@ -11,8 +11,8 @@ that sees a silence broadcasts a *ping*. If the silence keeps growing despite th
 holder's claims. A ping is an advertisement too, and *frame* here always means an advertisement on the link.
 
 A *block* is the 256 addresses that share a prefix (an address without its last byte). Sets of addresses are
-`Blocks`, which map each prefix to a bitmap. All times are milliseconds on the election's own clock, which
-starts at 0.
+`Blocks`, which map each prefix to a bitmap, in which bit N stands for the address whose last byte is N. All
+times are milliseconds on the election's own clock, which starts at 0.
 """
 
 from dataclasses import field
@@ -91,8 +91,8 @@ class _SilentHolder:
 class Election:
     """One agent's state in the election.
 
-    In each round, call `elapse`, then pass in all pending input, then call `step` if `wait_ms` is 0.
-    `identity` is a 64-bit number that no other agent has.
+    Each time the caller wakes up, it calls `elapse`, passes in all pending input, and then calls `step` if
+    `wait_ms` is 0. `identity` is a 64-bit number that no other agent has.
     """
 
     def __init__(self, identity: int) -> None:
@@ -133,7 +133,8 @@ class Election:
     def elapse(self, ms: int) -> None:
         """Advances the election's clock.
 
-        A longer pause counts as only one interval, because the holder may have been paused as well.
+        It advances by at most one interval. The caller wakes up at least that often, so a larger `ms` means
+        that this process was paused. The holders may have been paused as well, and must not count as dead.
         """
         self._now += min(ms, INTERVAL_MS)
 
@@ -179,7 +180,8 @@ class Election:
 
     def _track_silence(self, advertisement: Advertisement) -> bool:
         """Records an advertisement from another machine, and returns whether its sender is deaf."""
-        # The caller detects packets by the interface's counter, which some drivers update only once a second.
+        # The advertisement itself counts as a received packet. The caller detects other packets by the
+        # interface's counter, which some drivers update only once a second.
         self.record_received_packet()
         frame_count_before = self._frame_count
         self._frame_count += 1

@@ -10,6 +10,7 @@ order and about the whole pod.
   STOPPING, CLOSING while the sandbox is removed, and CLOSED.
 - A `Phase` belongs to a container, which is "active" while it is starting, running or stopping.
 - A run is one start of a container. Events about a container carry the number of its run, so that a late
+- A sidecar is `initialized` once it has started successfully. Only then may the containers after it start.
   event about an earlier run is ignored. A timer of the whole pod has the container name "" and the run 0.
 - The class `Event` is an input of this machine. In contrast, the instruction `RecordEvent` records a
   Kubernetes Event, for which the container name "" also means the whole pod.
@@ -86,7 +87,7 @@ class PodMachine:
                 self._output.append(SetTimer(Timer.BACKOFF, container.plan.name, container.run, left_ns))
             elif container.is_stopping:
                 self._containers.set_grace_timer(container, now)
-                # Some stopping containers stay ready until they exit or fail their readiness probe.
+                # In a deleted pod, a stopping container can stay ready, so its readiness probe must run.
                 if self._containers.keeps_readiness(container):
                     self._containers.start_probes(container, now)
                 if container.phase is Phase.PRE_STOP:
@@ -193,7 +194,7 @@ class PodMachine:
             self.state.sandbox_error = event.message
             reason = "FailedMount" if event.waits_for_volume else "FailedCreatePodSandBox"
             self._output.append(RecordEvent("Warning", reason, event.message, ""))
-            # An opening that waits for a volume continues by itself once that is ready, and needs no retry.
+            # If a volume is not ready, the worker waits for it and then continues `OpenSandbox` by itself.
             if not event.waits_for_volume:
                 self._output.append(SetTimer(Timer.POD_BACKOFF, "", 0, self.state.plan.backoff_initial_ns))
             self._output.append(ReportStatus())
@@ -224,6 +225,7 @@ class PodMachine:
             if container.phase is Phase.WAITING:
                 start(container, now)
             if not container.is_init_complete:
+                # `init_failed` means that an init container has failed and will not be restarted.
                 if pod.init_failed:
                     self._stop_all(now, pod.grace_ns)
                 return
@@ -284,8 +286,8 @@ class PodMachine:
                 for container in pod.app_containers
             )
             pod.stage = Stage.DRAINING
-            # `skip_drain` is set if no master is going to confirm. `extra_drain_ns` is the additional time
-            # that the confirmation needs in a large cluster.
+            # `skip_drain` is set if no master is going to confirm, as when none is connected.
+            # `extra_drain_ns` is the additional time that the confirmation needs in a large cluster.
             if was_ready and event.grace_ns and not event.skip_drain:
                 self._output.append(AwaitDrain())
                 self._output.append(SetTimer(Timer.DRAIN, "", 0, DRAIN_WAIT_NS + event.extra_drain_ns))
@@ -306,6 +308,7 @@ class PodMachine:
             if container.is_stopping:
                 container.grace_ends_ns = min(container.grace_ends_ns, pod.grace_ends_ns)
                 if not grace_ns:
+                    # In this phase the grace timer kills the container, without sending a stop signal first.
                     container.phase = Phase.STOPPING
                 self._containers.set_grace_timer(container, now)
 

@@ -33,8 +33,8 @@ if TYPE_CHECKING:
 
 log = get_logger("agent.pressure")
 
-# Measuring the disk usage of pods is slow. It is done at this interval, or at the pressure interval if that
-# is shorter, but with pauses of at least this factor times the duration of a measurement.
+# Measuring the disk usage of pods is slow. It is done at this interval, or at `pressure_interval_seconds` of
+# the settings if that is shorter. But the interval is at least this factor times the last measurement's time.
 _DISK_CHECK_INTERVAL_S = 10.0
 _DISK_CHECK_PAUSE_FACTOR = 100
 # DiskPressure may end early when the free space has risen to this percentage of the eviction threshold.
@@ -79,7 +79,8 @@ class EvictionManager:
         self._until_ns = dict.fromkeys(_CONDITIONS, 0)
         # The conditions that were true at the last call of `conditions`.
         self._reported: set[str] = set()
-        # Whether a pod that had filled the disk was evicted during the current DiskPressure.
+        # Whether, during the current DiskPressure, a pod was evicted that alone used at least as much space
+        # (or as many inodes) as the eviction threshold requires to be free.
         self._pod_filled_disk = False
         # When the pods' disk usage is measured next.
         self._next_disk_check_ns = 0
@@ -177,7 +178,8 @@ class EvictionManager:
                 await self._candidate_by_disk(worker, shortage.signal) for worker in workers.values()
             ]
             # A pod with PersistentVolumeClaims may be unable to run on another node, and its volumes stay
-            # here. So it is evicted only if its other files make up at least a tenth of the missing space.
+            # here. So it is evicted only if its files outside those volumes make up at least a tenth of the
+            # missing space.
             candidates = [
                 each
                 for each in candidates
@@ -203,7 +205,11 @@ class EvictionManager:
     def _candidate_by_usage(
         self, worker: PodWorker, used: dict[str, int], signal: EvictionSignal
     ) -> Candidate:
-        """Describes a pod's use of memory or process IDs. The keys of `used` are pod uids and containers."""
+        """Describes a pod's use of memory or process IDs.
+
+        `used` has the usage of each pod by its uid, and of each container by the name "uid/container/run",
+        which `worker.runner.name` returns.
+        """
         # Use the pod with the resources that the node has allocated to it, because an in-place resize that
         # the node has refused must not protect it from eviction.
         pod = worker.resizer.allocated()

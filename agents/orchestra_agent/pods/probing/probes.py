@@ -28,8 +28,8 @@ log = get_logger("agent.probe")
 _FIRST_INTERVAL_S = 0.01
 _FIRST_EXEC_INTERVAL_S = 0.2
 _INTERVAL_GROWTH = 1.5
-# Periodic network probes of all containers are aligned to common ticks, because waking up the process costs
-# more than a probe does.
+# Periodic network probes of all containers are aligned to common ticks of the event loop's clock, because
+# waking up the process costs more than a probe does.
 _TICKS_PER_S = 4
 # A probe that is due up to this fraction of a tick after a tick runs at that tick, rather than at the next.
 _TICK_SLACK = 0.2
@@ -43,7 +43,8 @@ class Prober:
     run: the number of that run, which each result carries.
     handlers: executes a single probe, such as an HTTP request. An outcome is `errored` if the probe could not
         be executed, and then counts neither as a success nor as a failure.
-    send: delivers a result to the pod's state machine. It raises MailboxClosed once that accepts no more.
+    send: delivers a result to the pod's state machine. It raises MailboxClosed once the machine accepts no
+        more events.
     was_paused: whether the pod was frozen, in order to copy its volume, at any moment since the given time of
         the event loop. A failure during such a pause is not reported.
     """
@@ -64,9 +65,10 @@ class Prober:
         self._tasks: dict[ProbeType, asyncio.Task[None]] = {}
 
     def start(self, startup_passed: bool, age_ns: int, *, only_readiness: bool = False) -> None:
-        """Starts the startup probe or, if that has passed, the other probes. Stops all remaining probes.
+        """Starts the startup probe or, if that has passed, the liveness and readiness probes.
 
-        `age_ns` is the time since the container started. `only_readiness` is set while the container stops.
+        A running probe that is not among these is stopped. `age_ns` is the time since the container started.
+        `only_readiness` is set while the container stops, and leaves out all but the readiness probe.
         """
         for probe_type in ProbeType:
             field = f"{probe_type.value}Probe"

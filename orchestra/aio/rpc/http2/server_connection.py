@@ -42,7 +42,7 @@ class ServerConnection(BaseConnection):
         # The ID of the newest stream whose request headers have arrived. Headers on older streams are
         # trailers.
         self._newest_request_id = 0
-        # The timer for the delayed acknowledgment of a ping.
+        # The timer for the acknowledgment of a ping, which is delayed if the client pings too often.
         self._ping_ack_timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -130,7 +130,8 @@ class ServerConnection(BaseConnection):
         """Creates the owner of a new stream. `headers.rejection` is set if the request is not a gRPC call."""
         server = self.server
         if headers.rejection is not None and server.web is not None:
-            # `web` is the server's handler for plain HTTP requests. Their keep-alive is more patient.
+            # `web` is the server's handler for plain HTTP requests. WEB_KEEPALIVE pings their clients less
+            # often, and waits longer for the answer.
             self._keepalive = WEB_KEEPALIVE
             stream.owner = request = Http2Request(server, self, stream, headers)
             request.start(server.web, ended)
@@ -149,6 +150,7 @@ class ServerConnection(BaseConnection):
         elif not headers.has_supported_encoding:
             call.fail(Code.UNIMPLEMENTED, "unsupported message encoding: use gzip or deflate")
         else:
+            # A method can have its own keep-alive settings, which then apply to the whole connection.
             if call.method.keepalive is not None and call.method.keepalive != self._keepalive:
                 self._change_keepalive(call.method.keepalive)
             call.begin()

@@ -25,7 +25,7 @@ EXPIRY_NS: Final = 40 * NS_PER_SECOND
 class PodLoad:
     """One measurement of a pod."""
 
-    # The master's wall time at the end of the window.
+    # The master's wall time when the report arrived. It counts as the end of the window below.
     at_ns: int
     # The length of the window over which the CPU usage is averaged.
     window_ns: int
@@ -88,7 +88,7 @@ class PodLoads:
             self.on_followed(node)
 
     def load_of(self, uid: str) -> PodLoad | None:
-        """Returns a followed pod's measurement. None if the pod is new, or its node has stopped reporting."""
+        """Returns a followed pod's measurement, or None if it has none yet or the last one has expired."""
         followed = self._pods.get(uid)
         if followed is None or self._clock.monotonic_ns() >= followed.expires_ns:
             return None

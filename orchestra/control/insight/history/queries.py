@@ -3,8 +3,8 @@
 The "subject" of a query is a pod, a workload, a node, a namespace, or the whole cluster. The history has a
 "series" of resource usage samples for each subject, and one "timeline" of "marks": records of Events, changes
 of objects, rollouts and failovers. A failover is the loss or return of a node, or a new leading master (the
-control plane process that runs the controllers). A mark's "application" is the top-level workload to which
-the mark's own subject belongs. Times are seconds since the Unix epoch.
+control plane process that runs the controllers). A mark's `subject` is the object that it is about, and its
+`application` is the top-level workload to which that object belongs. Times are seconds since the Unix epoch.
 
 `yield_if_due(for_response=True)` lets other tasks run once the work on API responses has used up its share of
 the current event loop iteration. `Attributes` is a permission: verb, API group, resource and namespace.

@@ -65,6 +65,8 @@ async def delete_matching(
                     count += 1
                     if on_deleted is not None:
                         on_deleted(obj)
+            # `continue_` is the token for the next page, and is empty on the last page. The key is used
+            # instead of the token, so that each page is read at the store's newest revision.
             if not page.continue_:
                 return count
             after = page.kvs[-1].key
@@ -77,7 +79,8 @@ async def delete_matching(
 async def remove_unreadable(store: GuardedStore, kind: Kind[ObjectT], kv: KeyValue) -> ObjectT:
     """Deletes a key whose value cannot be decoded, and returns an object with only its name.
 
-    `store` is the key-value store, with deadlines, and with checks that make a deposed leader's writes fail.
+    `store` is the key-value store. Its calls have deadlines, and its writes fail if this process was the
+    leader and has been replaced.
     Raises: Conflict if the value is decodable after all, or has changed since it was read.
     """
     obj = name_only(kind, kv.key)

@@ -117,7 +117,7 @@ class Writer:
         self.decoder = decoder
         self._guarded_store = store
         self._lister = ObjectLister(store, decoder)
-        # The cache of the other objects that admission reads, such as namespaces.
+        # The cache of the objects that admission reads besides the one being written, such as namespaces.
         self._lookups = LookupCache(store, decoder)
         self._cluster_ips = ClusterIpAllocator(store, decoder, rng, self._prepare_create)
         self._committer = Committer(store, decoder, clock, rng)
@@ -307,7 +307,8 @@ class Writer:
                 return await self._custom.writer.update(
                     kind,
                     old,
-                    # The None asks for the managed fields to be computed as usual.
+                    # `converted` is `old` in the request's version, if it has one. The function returns the
+                    # desired object and its managedFields, for which None means that they are to be computed.
                     lambda _, attempt_options, converted: (make(converted, attempt_options), None),
                     subresource,
                     dry_run,
@@ -346,9 +347,11 @@ class Writer:
         """
         write_options = self._with_custom_version(kind, write_options)
         read = partial(patching.read_patch, patch, patch_type)
-        # `parse_problems` has a message for each duplicate field, and each unknown field of an operation.
+        # `parse_problems` has a message for each duplicate field, and for each unknown field in an operation
+        # of a JSON patch.
         body, parse_problems = await self._run_pure(kind, write_options, estimate_work_bytes(patch), read)
-        # A short JSON patch with "copy" operations can make an object large. An escape could hide that word.
+        # A short JSON patch with "copy" operations can make an object large. The word "copy" could also be
+        # spelled with \u escapes.
         may_copy = patch_type == "json" and (b"copy" in patch or b"\\u" in patch)
         size = OFFLOAD_THRESHOLD_BYTES + 1 if may_copy else estimate_work_bytes(patch)
         patched = patching.patched_scale if subresource == "scale" else patching.patched
@@ -357,9 +360,9 @@ class Writer:
             new: ObjectT = patched(kind, old, patch_type, body, write_options, parse_problems)
             return new
 
-        # Pipelining lets the patch build on an uncommitted write, which has no resourceVersion yet and is
-        # compared by its stored bytes. So it is off for JSON patches, which can copy the resourceVersion, and
-        # for encrypted kinds.
+        # Pipelining lets the patch build on an uncommitted write, which has no resourceVersion yet. The
+        # patch's transaction then compares the stored bytes with those of that write. So pipelining is off
+        # for JSON patches, which can copy the resourceVersion, and for encrypted kinds.
         pipelined = (
             patch_type != "json" and not is_crd_or_custom(kind) and not self.encrypts(kind) and not dry_run
         )
@@ -506,8 +509,9 @@ class Writer:
             EVENT.key(namespace, each.metadata.name).encode(): encode_for_storage(each) for each in events
         }
         for _ in range(CREATE_TRIES):
-            # The namespace is checked with a stand-in for the first Event. The check reads from the cache, so
-            # it records `precondition_comparisons`, which hold in the store while the cached data is current.
+            # The namespace is checked for an empty Event with the first one's name. The check reads from the
+            # cache, and records `precondition_comparisons`: transaction conditions that are true only if the
+            # store still has what was read.
             first = CreateWrite(EVENT, core.Event(metadata=meta.ObjectMeta(namespace=namespace, name=name)))
             try:
                 await NamespaceLifecycle(self._lookups).mutate(first)

@@ -28,9 +28,10 @@ from orchestra_agent.network.ingress.haproxy.escaping import (
     quote_for_message,
 )
 
-# HAProxy's maps confuse keys that share more than 2,047 bytes. Besides the path, a key also names the host
-# and the port on which the proxy has received the request.
+# HAProxy's maps confuse keys whose common beginning is longer than 2,047 bytes. Besides the path, a key also
+# names the host and the port on which the proxy has received the request.
 _PATH_BYTES_MAX: Final = 1750
+# The bytes that stay percent-encoded in a normalized path.
 _KEPT_ENCODED: Final = re.compile(rb"[\x00-\x20#%?\x7f]")
 _SLASH: Final = r"(?:[/\\]|%2[fF]|%5[cC])"
 _DOT: Final = r"(?:\.|%2[eE])"
@@ -45,12 +46,14 @@ def _regsub(pattern: str, replacement: str, flags: str = "") -> str:
 
 # A sample expression for the request's path with each run of slashes merged.
 _MERGED_PATH: Final = "path," + _regsub(f"{_SLASH}++", "/", "g")
-# A sample expression for the normalized path. The bytes of _KEPT_ENCODED are encoded twice before decoding.
+# A sample expression for the normalized path. The escape of a byte in _KEPT_ENCODED has its "%" encoded again
+# ("%20" becomes "%2520"), so that `url_dec` restores the escape. The last step puts "%3f" in upper case.
 _NORMALIZED_PATH: Final = ",".join(
     (_MERGED_PATH, _regsub("%(?=[01].|2[035]|[37]f)", "%25", "gi"), "url_dec", _regsub("%3f", "%3F", "g"))
 )
 
-# Matches the paths that may need normalization. All other paths are already normalized.
+# Matches the paths that may need normalization. All other paths are already normalized. The frontend in
+# `files.py` first stores the raw path in the HAProxy variable txn.path.
 UNUSUAL_ACL: Final = "acl unusual var(txn.path) -m sub " + " ".join(
     map(escape_word, ("%", "//", "/.", "\\", "#"))
 )
@@ -58,7 +61,7 @@ UNUSUAL_ACL: Final = "acl unusual var(txn.path) -m sub " + " ".join(
 _MALFORMED: Final = escape_word("#|%00|%(?![0-9a-fA-F]{2})")
 _ENCODED_DOTS: Final = escape_word(rf"/(?:%2[eE]{_DOT}?|\.%2[eE])(?:/|$)")
 # The frontend rules that reject ambiguous paths, and store the normalized path in txn.path. They also discard
-# txn.to, the result of the route look-up with the raw path.
+# txn.to, the result of the route look-up with the raw path, so that the frontend looks the route up again.
 NORMALIZATION_RULES: Final = (
     f"http-request deny deny_status 400 if unusual {{ path -m reg {_MALFORMED} }}",
     f"http-request set-path %[path,regsub(%2e,.,gi)] if unusual {{ path -m reg {_ENCODED_DOTS} }}",

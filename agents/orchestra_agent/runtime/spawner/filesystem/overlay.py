@@ -35,7 +35,7 @@ def make_like_host(layer: str, path: str) -> None:
 
 
 def make_upper(directory: str) -> None:
-    """Creates an empty writable layer: `upper` in the directory, and `work` beside it, as overlayfs needs."""
+    """Creates an empty writable layer: `directory`, with the subdirectories `upper` and `work`."""
     try:
         os.mkdir(directory)
     except FileExistsError:
@@ -59,11 +59,11 @@ def remove_upper(directory: str) -> None:
 def mount_overlay(target: str, lower: list[str], upper: str, options: str, name: str = "orchestra") -> None:
     """Mounts an overlay of the directories `lower`, the highest first, with a writable layer on top.
 
-    `upper` must have been created by `make_upper`. `name` is the source that /proc/mounts shows.
-    Raises: OSError.
+    `upper` is a directory that `make_upper` has created, so overlayfs' upperdir is `{upper}/upper`. `name` is
+    the source that /proc/mounts shows. Raises: OSError.
     """
     # The directories go to the kernel by descriptor, because a comma or colon in a path would end the option,
-    # and because all options together must fit into one page.
+    # and because all options together must fit into one memory page.
     fds: list[int] = []
     try:
         fds.extend(os.open(path, os.O_PATH | os.O_CLOEXEC) for path in (upper, *lower))

@@ -31,8 +31,8 @@ MANAGED_BY = "endpointslice-controller.k8s.io"
 ENDPOINTS_PER_SLICE_MAX = 100
 # The annotations that ask for topology aware routing. The first one, which is deprecated, takes precedence.
 _TOPOLOGY_ANNOTATIONS = ("service.kubernetes.io/topology-aware-hints", "service.kubernetes.io/topology-mode")
-# The number of pods that are read between two yields. It is divided further for each `_FEW_PORTS` ports of
-# the Service, because each port costs time.
+# The number of pods that are read between two yields. Each port of the Service costs time, so the number is
+# halved for a Service with `_FEW_PORTS` ports, divided by three for twice as many, and so on.
 _STEP_PODS = 32
 _FEW_PORTS = 20
 
@@ -52,8 +52,8 @@ class EndpointsObserved:
     # The uids of that workload's pods that must get no new connection, even if they are ready, because they
     # are stopping or soon will be, for example when the idle workload is about to be scaled to zero.
     withdrawn: Set[str] = frozenset()
-    # The names of nodes that have lost their connection to the control plane, many at once. Their pods count
-    # as not ready before the pods' statuses show it.
+    # The names of nodes that have lost their connection to the control plane in a mass failure. Updating all
+    # their pods' statuses takes long, so the pods count as not ready before their statuses show it.
     cut_off_nodes: Container[str] = ()
     # For an incremental plan, the uids of the pods that have changed. The slices are up to date for all other
     # pods, and `pods` has only the changed ones. None for a full plan.
