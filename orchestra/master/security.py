@@ -3,8 +3,8 @@
 1. A store backend (the embedded Raft store, or etcd) calls `open_gate` while it opens, because the
    connections between masters already need TLS. `open_gate` loads the master's key file, and creates the
    `Gate`, which authenticates, limits and authorizes calls.
-2. `run.assemble` calls `start_access` once the store is open. It connects the gate to the credentials and
-   roles in the store, and creates the object store with admission and encryption at rest.
+2. `assemble` in `run.py` calls `start_access` once the store is open. It connects the gate to the credentials
+   and roles in the store, and creates the object store with admission and encryption at rest.
 
 The keyring holds the cluster's secret keys. The Trust record holds the public side, such as the certificate
 authorities. An open cluster is one without TLS and authentication (`--insecure`).
@@ -49,8 +49,8 @@ log = get_logger("master")
 async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
     """Loads or creates this master's keys, and returns the Gate that admits its calls.
 
-    `is_new` says that the master has no data yet. A master that has data but no keys belongs to an open
-    cluster.
+    `is_new` says that the store has no data yet: no master has run on this data directory, or the external
+    etcd has no cluster. If the store has data and there is no key file, no keys are created.
 
     Raises: OrchestraError.
     """
@@ -79,10 +79,10 @@ async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
 
 
 def _belongs_to_cluster(stored: pb.MasterKeys, settings: MasterSettings) -> bool:
-    """Returns whether a key file that is found without a store belongs to this cluster.
+    """Returns whether the existing key file of a master that seems new belongs to this cluster.
 
-    It does if it remains from an interrupted join, if the store is etcd, or if the store is only damaged, so
-    that its write-ahead log (WAL) still exists.
+    It does if it remains from an interrupted join, or if the store is an external etcd. It also does if the
+    data directory has a write-ahead log (WAL), which means that the embedded store is damaged and not new.
     """
     if settings.join_string is not None:
         # The join string that the user gives to --join pins the public key of the cluster's authority.
@@ -94,10 +94,10 @@ def _belongs_to_cluster(stored: pb.MasterKeys, settings: MasterSettings) -> bool
 def _initial_keys(settings: MasterSettings) -> pb.MasterKeys:
     """Returns the initial keys of a new master in a secure cluster. Raises: UsageError.
 
-    The cluster's certificate authority is created once the store works. Until then, masters that found a
+    The cluster's certificate authority is created once the store works. Until then, masters that start a new
     cluster together trust a temporary authority, which each derives from their shared token.
     """
-    # `initial_cluster` maps the names of the masters that found the cluster together to their addresses.
+    # `initial_cluster` maps the names of the masters that start the cluster together to their addresses.
     # `awaited` lists those that do not have the keyring yet, which at first is all of them.
     keys = pb.MasterKeys(trust=pb.Trust(stage=pb.SECURE, awaited=sorted(settings.initial_cluster)))
     peers = settings.initial_cluster.values()
@@ -132,7 +132,7 @@ async def start_access(
     gate = backend.gate
     keys = backend.gate.keys
     encrypted_store = EncryptedStore(backend.store, keys)
-    # The function selects the kinds whose field values must be kept out of the history.
+    # The lambda selects the kinds whose field values must be kept out of the history.
     changes = ChangeRecorder(clock, lambda kind: kind is SECRET or encrypted_store.encrypts(kind))
     # Admission plugins. The first group adds taints and finalizers for controllers, and the second has the
     # plugins of API requests, such as NodeRestriction.
@@ -151,7 +151,8 @@ async def start_access(
     records = CredentialCache(backend.store, keys, clock, backend.names)
     policy = CachingAuthorizer(objects)
     await records.load()
-    # `keyring_version` is 0 until the cluster has had a keyring.
+    # `keyring_version` is the version of the cluster's newest keyring, or 0 if it has never had one.
+    # `has_keyring` says whether this master has that version.
     if keys.trust.keyring_version and not keys.has_keyring and len(backend.names()) == 1:
         raise OrchestraError(
             f"{keys.path}: the cluster's keys are not there, and no other master has them: "

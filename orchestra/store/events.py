@@ -31,7 +31,7 @@ EventType = Literal["Normal", "Warning"]
 WINDOW_SECONDS = 600
 # The most Events that wait to be written. Beyond that, the oldest are dropped.
 QUEUE_BOUND = 1000
-# The most recent events that are remembered to detect repeats, and the most rate limits that are tracked.
+# The limit on the number of events that are remembered to detect repeats, and on that of token buckets.
 REMEMBERED_MAX = 4096
 BATCH_SIZE = 100
 MESSAGE_LENGTH_MAX = 1024
@@ -320,7 +320,8 @@ class EventRecorder:
             await self._wake.wait()
             self._wake.clear()
             while self._queue:
-                # This lets other tasks run if background work has used up this event loop iteration's time.
+                # Background tasks share a time budget in each event loop iteration. This waits for a later
+                # iteration if the budget is spent.
                 await yield_if_due()
                 await self._write_batch()
             self._idle.set()

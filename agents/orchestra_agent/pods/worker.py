@@ -11,7 +11,8 @@ through the worker's mailbox (`tell` adds a message, and `receive` handles it). 
   take over the running pod.
 - A pod's stage is OPENING while its volumes and its sandbox are being prepared, and CLOSED once it has ended
   and its sandbox is removed. `states.Stage` describes the others.
-- The master is the control plane. `context.reporter` sends it statuses and Kubernetes Events.
+- The master is the control plane. `context.reporter` sends it statuses and Kubernetes Events, and
+  `context.record` sends it one such Event. A lowercase "event" is always an input of the state machine.
 - A deleted pod drains: it keeps running until no node routes new connections to it.
 - The node's lease is the master's promise not to start the node's pods elsewhere for some time.
 - The spawner is the separate process of the container runtime.
@@ -188,7 +189,7 @@ class PodWorker(Actor[Message]):
 
     async def started(self) -> None:
         if not self._started and not self._is_resumed:
-            # On a rootless node, this decides whether the pod joins the pod network or shares the node's.
+            # On a rootless node, this decides whether the pod joins the pod network or uses the host network.
             await self.network.choose_network()
         now = self._now()
         if self.state.stage is not Stage.CLOSED:
@@ -237,7 +238,8 @@ class PodWorker(Actor[Message]):
     def drained(self) -> None:
         """Handles the master's confirmation that no node routes new connections to the deleted pod any more.
 
-        The pod stops as soon as it has begun to answer the connections that it already has.
+        The worker then waits, for about a second at most, until the pod has begun to answer its open
+        connections. Then it fires the DRAIN timer early, so that the state machine stops the containers.
         """
         waiting = self._spawn(self.network.wait_for_open_connections())
         waiting.add_done_callback(lambda _: self._send_soon(events.TimerFired(events.Timer.DRAIN)))
@@ -362,7 +364,7 @@ class PodWorker(Actor[Message]):
     # -- instructions --------------------------------------------------------------------------------
 
     def _save_checkpoint(self) -> None:
-        """Saves the state from which the next agent continues."""
+        """Saves the state from which the agent continues after it restarts."""
         if not self._finished:
             self._checkpoints.save(checkpoint.dump(self.state, self._pod, self.network.ports))
 
@@ -398,7 +400,8 @@ class PodWorker(Actor[Message]):
             case instructions.SetTimer():
                 self._timers.set(instruction)
             case instructions.AwaitDrain():
-                # Only a marker: `drained` or a timer ends the wait.
+                # There is nothing to do. The state machine waits for the DRAIN timer, which `drained` may
+                # fire early.
                 pass
             case instructions.RecordEvent():
                 self._context.reporter.record(self._pod, instruction)

@@ -5,9 +5,10 @@ It serves both formats. Legacy discovery has one document for each group and ver
 the APIs that an APIService delegates to an extension API server. `assembly.py` calls `add_discovery`.
 
 A route has the handlers of one resource or subresource, and a `name` such as "pods" or "pods/log". Its
-`resource` is its kind in one API version, and `resource.stored` is that kind as the store has it. Its
-`kind_api_version` is the kind's apiVersion if that differs from the one in the path, and otherwise "".
-`Routes.defined` follows the CustomResourceDefinitions, and its `catch_up` waits for their latest changes.
+`resource` describes the kind in the path's API version, and `resource.stored` is that kind as the store has
+it. `resource` is None if the route reads and writes no stored objects, as for TokenReviews and "pods/log".
+Its `kind_api_version` is the kind's apiVersion if that differs from the one in the path, and otherwise "".
+`Routes.defined` is a cache of the CustomResourceDefinitions, and `catch_up` waits until it is up to date.
 """
 
 import base64
@@ -181,7 +182,7 @@ class _Discovery:
             if service is None:
                 return await local_handler(call)
             # This proxies the request, and returns None once it has sent the response. `local_handler`
-            # answers instead if the extension API server is the metrics server and cannot be reached.
+            # answers instead if the APIService is that of metrics.k8s.io, and its server cannot be reached.
             return await aggregator.forward(call, service, local_handler)
         versions = merge_groups(await self._groups(group), await aggregator.services(), group).get(group)
         if versions is None:

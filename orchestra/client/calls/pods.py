@@ -88,10 +88,11 @@ class PodCalls:
         """Attaches to a container's main process: reads its output and writes its input.
 
         stdin: needs `stdin: true` in the container's spec.
+        size: the (rows, columns) of the container's terminal, if it has one.
         from_start: also yields earlier output, since the process started.
         detach_at_end: `Exchange.end()`, which ends the input, also ends the exchange and leaves the process
-            running, as with `kubectl attach`. A container with `stdinOnce` and without a terminal reads the
-            end of its input instead.
+            running, as with `kubectl attach`. The exception is a container with `stdinOnce` and without a
+            terminal: its stdin is closed, and the exchange stays open.
 
         When the process ends, `Exchange.exit_code` is its exit code.
         """

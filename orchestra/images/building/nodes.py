@@ -107,8 +107,8 @@ async def warnings_of(
 ) -> list[str]:
     """Returns a warning for each kind of node that cannot run an image.
 
-    `also_needed` is a requirement that the image's index does not declare. It only causes a warning, because
-    a node may have more installed than it reports.
+    `also_needed` is a requirement that the image's index does not declare, such as a Python version. A node
+    that lacks it is warned about too, but does not refuse the image: it may have more than it reports.
 
     Raises: OrchestraError, OSError.
     """
@@ -129,7 +129,7 @@ async def warnings_of(
 
 
 async def _incompatibility(image: ImageTree, node: TargetNode, also_needed: NodeTarget | None) -> str:
-    """Returns a description of what keeps a node from running an image, or "" if it can run it."""
+    """Returns "" if a node can run an image. Otherwise returns the node's properties that prevent it."""
     own = node.target
     try:
         # The image of the index that this node would run. It is an error if there is none.

@@ -35,7 +35,7 @@ HELLO_SECONDS = 1.0
 
 
 async def prepare_bootstrap(settings: MasterSettings, keys: MasterKeys) -> Bootstrap | None:
-    """Returns the ids and the initial members for a new data directory, or None if it has them already.
+    """Returns the ids and the initial members for a new data directory, or None if the directory is not new.
 
     The ids are those of the cluster and of this member. `keys` has the master's cryptographic keys, and its
     `dial_tls` gives the TLS settings for calls to other masters.
@@ -50,7 +50,8 @@ async def prepare_bootstrap(settings: MasterSettings, keys: MasterKeys) -> Boots
         return await join_cluster(settings, keys)
     if settings.initial_cluster:
         members = {name: (address,) for name, address in settings.initial_cluster.items()}
-        # As in etcd, the ids are hashes of the members and the token, so all masters compute the same ones.
+        # As in etcd, the ids are hashes of the members and --initial-cluster-token, so all masters compute
+        # the same ones.
         planned = bootstrap.several_members(members, settings.name, settings.initial_cluster_token)
         if len(members) > 1:
             await _confirm_is_new(settings, planned, keys)
@@ -84,7 +85,7 @@ def _unusable(data_dir: Path, error: OSError) -> OrchestraError:
 
 
 async def _confirm_is_new(settings: MasterSettings, planned: Bootstrap, keys: MasterKeys) -> None:
-    """Waits until a majority of the masters, counting this one, confirms that it is new to the cluster.
+    """Waits until a majority of the masters, counting this one, confirms that this master is new.
 
     A member that lost its disk has forgotten its votes, so with its old id it could let two masters lead.
     Raises: OrchestraError if this master has run in the cluster before, or another master belongs to a

@@ -88,7 +88,7 @@ class PodStrategy(Strategy[core.Pod]):
     other modules.
     """
 
-    # A name that is not a DNS label causes a warning, whose text says that the name is used in this place.
+    # Creating a pod whose name is not a DNS label causes a warning, which quotes this text.
     name_is_used_in = "the Pod's hostname"
     metadata_writable_via_status = ("labels", "annotations", "finalizers")
     subresources = SUBRESOURCES
@@ -130,8 +130,9 @@ class PodStrategy(Strategy[core.Pod]):
             )
 
     def prepare_update(self, new: core.Pod, old: core.Pod, now_ns: int) -> None:
-        # Admission adds the annotation CONFINED to pods in a namespace that enforces Pod Security, and
-        # `is_confined` checks for it. An update cannot remove it.
+        # Admission adds the annotation CONFINED to the pods of a namespace that enforces a Pod Security
+        # level, and `is_confined` checks for it. Such a pod must not reach its node's files or network, so an
+        # update cannot remove the annotation.
         if is_confined(old):
             new.metadata.annotations[CONFINED] = old.metadata.annotations[CONFINED]
         if new.spec != old.spec:
@@ -247,7 +248,7 @@ class PodStrategy(Strategy[core.Pod]):
         ]
 
     def describe(self, out: "Description", obj: core.Pod, related: Sequence[ApiObject]) -> None:
-        """Writes the text of `describe` to `out`. `related`, other objects read for it, is not needed."""
+        """Writes the text of `describe` to `out`. A pod's text needs no `related` objects."""
         from orchestra.objects.pods.qos import qos_class
         from orchestra.objects.printers.containers import describe_containers, toleration_texts
         from orchestra.objects.printers.description import timestamp_text

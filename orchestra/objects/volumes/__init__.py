@@ -4,9 +4,9 @@ Orchestra has a built-in provisioner, which stores each volume in a folder on on
 created (a *provisioned* volume) is a `local` PersistentVolume with the annotation PROVISIONED_BY. Its node
 affinity names that node, and changes when the volume moves.
 
-A provisioned volume has a *home folder*, and its path is the subfolder `data`. The path is relative to the
-agent's data directory, unless the StorageClass has the parameter `folder`. The rest of the home folder, such
-as snapshots, belongs to the volume too, and is erased with it.
+A provisioned volume has a *home folder*, and its `spec.local.path` is the subfolder `data` of that. The path
+is relative to the agent's data directory, unless the StorageClass has the parameter `folder`. The rest of the
+home folder, such as snapshots, belongs to the volume too, and is erased with it.
 
 The *holders* of a volume are the nodes that have its data or a copy. The master that runs the controllers
 sends a PersistentVolume object to the agents of its holders, and of the nodes whose pods use it.
@@ -23,7 +23,8 @@ from typing import Final
 from orchestra.objects.quantity import parse_quantity
 from orchestra.pb import core, meta, storage
 
-# The name of the built-in provisioner, and of the built-in StorageClass for volumes without a replica.
+# The name of the built-in provisioner, and of one of the two built-in StorageClasses. The volumes of this
+# class have no replica, unlike those of the class "replicated".
 PROVISIONER: Final = "orchestra.dev/local"
 LOCAL_CLASS: Final = "local"
 # This parameter of a StorageClass names an absolute path on the nodes, to use in place of VOLUMES_FOLDER.
@@ -64,8 +65,8 @@ QUOTA: Final = "orchestra.dev/quota"
 # While this is set, the volume is *on hold*: no pod is scheduled or started with it, but running pods stay.
 # The value gives the reason, such as "it moves to n2".
 HOLD: Final = "orchestra.dev/hold"
-# The other nodes that have a copy of the volume, separated by commas. They are sent the volume too, so that
-# they can erase their copies.
+# The nodes that have a copy of the volume, besides the one in its node affinity, separated by commas. They
+# are sent the PersistentVolume object too, so that they can erase their copies.
 COPY_NODES: Final = "orchestra.dev/copy-nodes"
 # If the value is the volume's own uid, the holders erase the volume. A volume that is recreated from a saved
 # manifest has another uid, and so is not erased.

@@ -47,8 +47,9 @@ def forget_copied_requests(
     """Removes from `new` each resource request that is only a copy of a limit which the update changes.
 
     Earlier releases copied limits into missing requests when they stored a template. Such a copy would
-    prevent lowering the limit, and would not follow when the limit is raised. `old` is the stored template.
-    `stated` is the template as the user wrote it; the requests in it always stay.
+    prevent lowering the limit, and would not follow when the limit is raised. `old` is the stored template,
+    and `new` is that template with the patch applied. `stated` is the template as the user wrote it; the
+    requests in it always stay.
     """
     before = {container.name: container.resources for container in _containers(old)}
     written = {container.name: container.resources for container in _containers(stated)}

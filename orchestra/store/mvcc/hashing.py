@@ -23,7 +23,7 @@ _key = attrgetter("key")
 
 @dataclass(frozen=True, slots=True)
 class KeyspaceHash:
-    """A 32-bit hash. Two are comparable only if both their revisions are equal."""
+    """A 32-bit hash. Two are comparable only if they agree in `hash_revision` and in `compact_revision`."""
 
     hash: int
     # The newest revision that the hash covers.
@@ -39,10 +39,10 @@ def hash_kv(machine: KvStateMachine, revision: int = 0) -> KeyspaceHash:
 def prepare_hash(machine: KvStateMachine, revision: int = 0) -> Callable[[], KeyspaceHash]:
     """Captures the current state, and returns a function that computes the result of `hash_kv` for it.
 
-    The function may be called once, in any thread, while the state machine goes on applying commands.
+    The returned function may be called once, in any thread, while the state machine goes on applying
+    commands. It takes about 1 µs for each key.
 
-    Cost: about 1 µs for each key. Raises: FutureRevision; Compacted, also for the compact revision itself, as
-    in etcd.
+    Raises: FutureRevision; Compacted, also for the compact revision itself, as in etcd.
     """
     if 0 < revision <= machine.compact_revision:
         raise Compacted(machine.compact_revision)

@@ -65,7 +65,7 @@ class NodeIdentity:
         # None until the node has joined, and in an open cluster.
         self.tls: Tls | None = None
         # What is stored about the last join: the node's `name`, `joined_by` (see below), the `version` of the
-        # credentials that were last issued, and the addresses of the `masters`.
+        # stored authorities, and the addresses of the `masters`.
         self.state = JoinState()
         # The stub for the Identity service on the session's connection, if that has TLS. The agent also
         # requests its pods' ServiceAccount tokens through it.
@@ -113,7 +113,7 @@ class NodeIdentity:
 
     @property
     def masters(self) -> list[str]:
-        """The masters' addresses that this agent or an earlier one has stored."""
+        """The masters' addresses that are stored on the disk, possibly from before the agent restarted."""
         if self._has_new_token:
             # The new token may belong to another cluster than the stored addresses.
             return []
@@ -240,10 +240,10 @@ class NodeIdentity:
                 self._joining.cancel()
 
     async def remember_masters(self, registration: Registration) -> None:
-        """Stores each change of the masters' addresses, for the next agent and for pods. Never returns.
+        """Stores each change of the masters' addresses, for a restarted agent and for pods. Never returns.
 
-        `registration` has the address of the `master` that last accepted the agent, and the list of all
-        `masters` that it has sent. Its `version` counts its changes.
+        `registration.master` is the address of the master that last accepted the agent, and `masters` is the
+        list of all masters that the agent got from it. `version` counts the changes of `registration`.
         """
         while True:
             seen = registration.version

@@ -9,7 +9,8 @@ master's Welcome it sends reports, Events and heartbeats. The master sends batch
 A receipt is the leader's confirmation that it has stored all reported pod statuses. It lets the next Register
 omit them (see `outbox.py`). The *pace* is the set of heartbeat and ping intervals, which are longer in a
 large cluster. The node's *lease* lets it run pods that must never run twice (see `registration.py`). A
-heartbeat with `asked_ns` asks to renew it, and the master's message Heard does so.
+heartbeat asks to renew it by setting `asked_ns` to the agent's monotonic time, and the master's message Heard
+renews it from that time on. Heartbeats ask only while a pod on the node needs the lease (`lease_wanted`).
 """
 
 import asyncio
@@ -104,7 +105,7 @@ class SessionStream:
         # The sequence number of the newest batch that may be acknowledged, and of the newest that has been.
         self._applied = self._applied_sent = 0
         # The batches that are applied but not yet acknowledged, oldest first. Each has its sequence number,
-        # and the task, if any, that ends when the node's network has caught up with it.
+        # and the task, if any, that ends when the node's Service routing and ingress proxy have applied it.
         self._unacknowledged: deque[tuple[int, asyncio.Task[None] | None]] = deque()
         # The tasks that are blocked in a read or a write. Cancelling such a task would cancel the call, which
         # may have to stay open after `serve` until the leader has accepted the next session.
@@ -119,7 +120,8 @@ class SessionStream:
         register = message.register
         # This tells the master that the agent's version understands the pace.
         register.follows_pace = True
-        # Before its first session, an agent lets a large cluster tell it to connect to a master at random.
+        # Before its first session, the agent may be refused with a list of masters, of which it then picks
+        # one at random. A large cluster does this to spread its agents over the masters.
         register.may_choose_master = context.masters.may_choose_master
         # This replaces the pod reports by the last receipt. They are sent later if the master rejects that.
         left_out = context.outbox.use_receipt(register)
@@ -141,7 +143,9 @@ class SessionStream:
     async def serve(self, relayed_to: str) -> wire.Refused | None:
         """Exchanges messages until the stream ends.
 
-        Returns the master's refusal, or None after a Goodbye or when a better connection has been found.
+        Returns the master's refusal, or None after a Goodbye. It also returns None if this master is silent
+        and another one answers, or if a relayed session can move to the leader.
+
         relayed_to: the leader's address if another master relays the session, otherwise "".
         Raises: CallError, OSError, EOFError.
         """
@@ -341,5 +345,6 @@ class SessionStream:
         if context.registration.lease_wanted:
             heartbeat.asked_ns = context.registration.now()
         if context.masters.is_large_cluster and self.is_synced:
+            # A nonzero id requests a receipt. The id is 0 while a pod report is unsent.
             heartbeat.receipt_id = context.outbox.receipt_id()
         return heartbeat

@@ -97,9 +97,9 @@ def manifest(name: str, command: Sequence[str], folder: str, environment: ProxyE
 
 
 def with_unique_uid(pod: core.Pod, suffix: str) -> core.Pod:
-    """Returns a copy whose uid ends with a random `suffix`.
+    """Returns a copy whose uid ends with `suffix`, which the caller chooses at random.
 
-    An earlier pod with the same manifest then has another uid, so its late events cannot affect the new one.
+    An earlier pod with the same manifest then has another uid, so its cleanup cannot remove the new pod.
     """
     copy = core.Pod(metadata=pod.metadata, spec=pod.spec)
     copy.metadata.uid = copy.metadata.annotations[HASH] = pod.metadata.uid + suffix

@@ -157,7 +157,7 @@ class _Reader:
 
 
 def end_of_log(path: Path) -> str:
-    """Returns the last 80 lines or 2 KiB of a run's log, for its termination message, or "" without a log."""
+    """Returns a log's last 80 lines, cut to their last 2 KiB, as a termination message. "" without a log."""
     try:
         reader = _Reader(path, LogQuery(tail_lines=_MESSAGE_LINES_MAX))
     except LogFailure:

@@ -59,8 +59,8 @@ def check_visible(path: Path, spawner_root: str) -> None:
 
     A rootless agent's containers get their mounts from the mount namespace of the spawner (their parent
     process). The agent sees that namespace below `spawner_root`, which is "" if the spawner has none of its
-    own. The namespace may lack a disk that was mounted later, and containers would then write to the folder
-    under the mount point. The containers of a root agent get the agent's own mounts.
+    own. The namespace may lack a disk that was mounted after its creation, and containers would then write to
+    the folder under the mount point. The containers of a root agent get the agent's own mounts.
 
     Raises: VolumeFailure, OSError.
     """

@@ -33,7 +33,8 @@ class _Tree:
     """The binary tree of the code. Nodes are numbered, and 0 is the root."""
 
     def __init__(self) -> None:
-        # Each node's children for the bits 0 and 1. A negative child is a leaf, and holds `~symbol`.
+        # Each node's children for the bits 0 and 1. A negative child is a leaf, and holds `~symbol`. The
+        # child 0 is one that has not been added yet.
         self._children: list[list[int]] = [[0, 0]]
         code = last = 0
         for symbol in sorted(range(_EOS + 1), key=lambda symbol: (_LENGTHS[symbol], symbol)):

@@ -22,8 +22,8 @@ STATUS_CODES: Final = {code: status_code for status_code, code in CODES.items()}
 
 # grpcio's message for a call that ended while a message was being sent. The real cause is lost.
 _INTERRUPTED: Final = "Internal error from Core"
-# Matches the start of the messages of grpcio's C core. Any other message with the same code comes from a
-# server.
+# Matches the start of the messages of grpcio's C core. Any other message with the code UNAVAILABLE comes from
+# a server.
 _C_CORE_MESSAGE: Final = re.compile(
     "failed to connect|dns resolution failed|domain name not found|errors resolving|stream removed"
     "|ping timeout|keepalive watchdog|socket closed|connection|recvmsg|sendmsg|broken pipe|transport closed"
@@ -66,6 +66,7 @@ def call_error(error: grpc.aio.AioRpcError) -> CallError:
         code = Code.UNAVAILABLE
         details = causes.CLOSED
     elif code is Code.UNAVAILABLE and not trailing:
+        # An error with trailing metadata comes from a server. This one has none, and so may be grpcio's own.
         sent = not details.lower().startswith(_UNSENT)
         details = plain_cause(details)
     return CallError(

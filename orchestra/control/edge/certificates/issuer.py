@@ -62,8 +62,8 @@ from orchestra.store.informer import latest
 
 log = get_logger("certificates")
 
-# The polling interval for changes without a watch event: a write that was refused, a host that another
-# namespace owns, and a jump of the clock.
+# The polling interval for changes that no watch event shows: a refused write may now be admitted, another
+# namespace may have given up a host, or the clock may have jumped.
 _POLL_SECONDS: Final = 30
 
 
@@ -92,7 +92,7 @@ class CertificateIssuer:
         self.informers = (self._secrets,)
         # Remembers this reconciler's writes, so that a reconcile can wait until the informer has seen them.
         self._writes: OwnWrites[SecretKey] = OwnWrites(self._objects)
-        # The namespace that owns each host. "holders" is a part of the records' keys in the store.
+        # The namespace that owns each host. "holders" names this group of records in the store.
         self._owners = RecordStore(self._objects, "holders")
         settings = edge.context.settings.acme
         self._orders = None if settings is None else AcmeOrders(edge, settings, self, connect, resolve)
@@ -197,9 +197,10 @@ class CertificateIssuer:
         now = self._owners.now()
         # `desired.secrets` has the hosts that a requester wants, by the name of the Secret.
         hosts = sorted({host for each in secret_requesters for host in each.desired.secrets[key[1]]})
+        # The oldest requester chooses the issuer.
         requested_issuer = secret_requesters[0].desired.issuer
         issuer = desired_certificates.resolve_issuer(requested_issuer, hosts)
-        # The hosts' owners are recorded even if this Secret gets no certificate.
+        # The owners of the hosts, except for wildcards, are recorded even if this Secret gets no certificate.
         await self._assign_owners(key[0], hosts, lambda host: False)
         secret, current, is_managed = self._read(key)
         named = tuple(hosts[: desired_certificates.CERTIFICATE_HOSTS_MAX])
@@ -252,9 +253,11 @@ class CertificateIssuer:
     async def _assign_owners(
         self, namespace: str, hosts: list[str], can_issue: Callable[[str], bool]
     ) -> dict[str, str]:
-        """Returns and records the owner of each host. No other reconcile runs between the two.
+        """Determines, records and returns the namespace that owns each host.
 
-        can_issue: whether `namespace` will get a certificate for a host that it owns.
+        The records in memory are updated before the first suspension, so two reconciles cannot give a host to
+        different namespaces. `can_issue` says whether `namespace` will get a certificate for a host that it
+        owns. The owner of a wildcard host is recorded only if that is so.
         """
         owners = {host: self._requesters.owner(host, namespace, self._owners) for host in hosts}
         issued = {host for host in hosts if owners[host] == namespace and can_issue(host)}
@@ -325,7 +328,7 @@ class CertificateIssuer:
                 key, secret, CLUSTER, chain, private_key, authority.root
             ),
         )
-        # A plan with hosts tells the caller that the status is about to change, as during an ACME order.
+        # A non-empty `order` tells the caller that the status is about to change, as during an ACME order.
         return plan.OrderPlan(tuple(hosts))
 
     async def _write(self, key: SecretKey, secret: core.Secret) -> None:
@@ -356,7 +359,7 @@ class CertificateIssuer:
             self._ordering.add(key)
             name = "order/" + "/".join(key)
             self._tasks.start(name, partial(self._attempt, self._orders, key))
-            # The task keeps running, but the supervisor drops it from its status once it has ended.
+            # The task keeps running, but the supervisor drops it from its list of tasks once it has ended.
             self._tasks.forget(name)
         return decision
 

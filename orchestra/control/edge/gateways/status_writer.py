@@ -1,9 +1,10 @@
 """The reconciler that makes all writes of the Gateway API controller. `controllers.py` runs it.
 
-It writes the statuses of GatewayClasses, Gateways and routes, maintains a Service for each Gateway, and
-creates the GatewayClass `orchestra`. It works from plans, which are the routes and conditions that the
-`Planner` has computed for each object, and from the nodes' reports about their fronts (the ports on which
-their HTTP proxies listen). A "front Service" is the Service that leads to a Gateway's fronts.
+It writes the statuses of GatewayClasses, Gateways and routes (objects such as HTTPRoutes), maintains a
+Service for each Gateway, and creates the GatewayClass `orchestra`. It works from plans, which are the routing
+rules and conditions that the `Planner` has computed for each object, and from the nodes' reports about their
+fronts (the ports on which their HTTP proxies listen). A "front Service" is the Service that leads to a
+Gateway's fronts.
 
 The `Edge` holds the state that the HTTP routing controllers share on the leader (the master that runs the
 controllers). Its `table` has the merged routing rules, and its `proxies` has the nodes' reports.
@@ -153,7 +154,8 @@ class GatewayStatusReconciler:
         try:
             await self._write_status(obj, status)
         except Invalid:
-            # In the experimental channel of Gateway API 1.1, supportedFeatures has plain strings. Omit it.
+            # In the experimental channel of Gateway API 1.1, supportedFeatures is a list of plain strings, so
+            # the schema rejects ours. Write the status without that field.
             await self._write_status(obj, lambda before: {"conditions": status(before)["conditions"]})
 
     async def _reconcile_gateway(
@@ -180,10 +182,12 @@ class GatewayStatusReconciler:
         have_nodes_reported = all(each.is_known for each in front_statuses.values())
         # After a change of leader, a Gateway keeps its status until the nodes have reported.
         if have_nodes_reported or not statuses.is_programmed(_status(obj), obj.metadata.generation):
+            # The Gateway's addresses, and the Programmed conditions.
             programmed = programmed_status(
                 plan,
                 ObservedGateway(front_statuses, service, proxies.refusal_reason, now_ns // NS_PER_SECOND),
             )
+            # Given a listener's name, this returns its attachedRoutes.
             attached = partial(self._planner.attached_routes, key)
             await self._write_status(
                 obj, lambda before: statuses.gateway_status(before, plan, programmed, attached, now)

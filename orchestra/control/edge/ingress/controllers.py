@@ -4,8 +4,8 @@
 
 - `routing` puts the routes of each Ingress into the route table, which is sent to the nodes' HTTP proxies.
 - `status` writes the proxies' addresses into the status of each Ingress, and its problems into Events.
-- `fronts` maintains the ports on which the proxies listen (their "fronts"), with the default certificate and
-  the Service for them.
+- `fronts` maintains the ports on which the proxies listen (their "fronts"), the default TLS certificate, and
+  the Service that gives these ports a load-balancer address.
 """
 
 from collections.abc import Callable
@@ -40,14 +40,14 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
             # There are two workers, so that the translation of a large Ingress does not delay small ones.
             tasks.start("routing", Controller("ingress", routing, workers=2).run)
             await routing.caught_up.wait()
-            # Puts the listening ports and the default certificate into the route table, if they are needed.
+            # Puts the ports and the default certificate into the route table, if any Ingress is served.
             fronts.update_table()
             caught_up()
             tasks.start("fronts", Controller("ingress", fronts, workers=2).run)
             tasks.start("status", Controller("ingress", status, context.settings.workers).run)
-            # Holds back the status of a new Ingress until the nodes serve its routes.
+            # Queues each new Ingress for its first status once the nodes serve its routes.
             tasks.start("new", status.queue_new_when_applied)
-            # Queues the Ingresses whose status is outdated because the addresses have changed.
+            # Queues the Ingresses whose status is outdated because the proxies' addresses have changed.
             tasks.start("sweep", status.sweep)
             # All these tasks are restarted after a crash, so this wait ends only when `run` is cancelled.
             await tasks.wait_for_failure()

@@ -23,8 +23,9 @@ OTHER_SERIES_MAX: Final = 10_000
 # A series that has had no sample for this long has ended, and a new one may replace it.
 _ENDED_SECONDS: Final = 2 * STEP_SECONDS
 
-# The time, the four measurements as half-precision floats, and the restarts. In the units below, the floats
-# reach 65,504 cores, 4 PiB and 64 GiB/s. Their relative error is below 0.1 % above 4 MiB and 64 bytes/s.
+# The time, the four measurements as half-precision floats, and the restarts. Each measurement is first
+# divided by its entry in _UNITS, so the floats reach 65,504 cores, 4 PiB and 64 GiB/s. Their relative error
+# is below 0.1 % above 4 MiB and 64 bytes/s.
 _PACKED: Final = Struct("<I4eH")
 _UNITS: Final = (1, 1 << 36, 1 << 20, 1 << 20)
 _HALF_MAX: Final = 65504.0
@@ -143,7 +144,10 @@ class UsageSeries:
             self._merged -= expired
 
     def first_after(self, time: int) -> int:
-        """Returns the earliest time from which no sample includes a measurement made at or before `time`."""
+        """Returns the `since` with which `between` omits all measurements made at or before `time`.
+
+        A downsampled sample covers its whole step, so the step that contains `time` may have to be skipped.
+        """
         is_merged = self._first_from(time + 1) < self._merged
         return (time // STEP_SECONDS + 1) * STEP_SECONDS if is_merged else time + 1
 
@@ -153,7 +157,10 @@ class UsageSeries:
 
 
 class SeriesStore:
-    """All series. When it is full, a new series replaces the one that ended first, or else is not kept."""
+    """All series, in one table for pods and one for the other subjects.
+
+    In a full table, a new series replaces the one that ended first. If none has ended, it is not kept.
+    """
 
     def __init__(self) -> None:
         # Both are ordered by their last addition, the oldest first.

@@ -10,9 +10,10 @@ sentences, advice, and its Events as "marks", whose `subject` is the Event's inv
 WELL (healthy), BUSY (making progress), BAD (needs attention), IDLE (intentionally inactive), LEAVING (being
 deleted) and FAILED (a failed pod). A "finding" is a problem that `orchestra doctor` reports.
 
-The functions `health.of_*` return an object's `state`, a short `status` text such as "3 of 4 ready", and the
-time at which that result expires. `sentence` capitalizes a message and adds a full stop, `count_text` returns
-a text such as "2 pods", and `command` returns an `orchestra` command line for an object.
+The functions `health.of_*` return an object's `state`, a short `status` text such as "3 of 4 ready", and a
+third value, unused here: when these will change even if the object does not. `sentence` capitalizes a message
+and adds a full stop, `count_text` returns a text such as "2 pods", and `command` returns an `orchestra`
+command line for an object. "The caller" is the API user who has asked for the explanation.
 """
 
 from collections import Counter, defaultdict
@@ -71,6 +72,7 @@ class CauseChain:
     ) -> None:
         self._objects = objects
         self._informers = informers
+        # Returns an object from the informers' caches, or None. It does not check the caller's permissions.
         self._find = informers.find
         self._permissions = permissions
         self._advise = advise
@@ -293,6 +295,7 @@ def _workload_text(obj: WorkloadOrCronJob, object_health: health.Health, ready: 
         return f"{object_health.status}."
     # The desired number of pods.
     wanted = progress_of(obj).wanted
+    # The number of pods with the current template, or None if no pod has an older one.
     updated = health.updated_pods(obj)
     subject = (
         f"Revision {revision_of(obj)}" if isinstance(obj, apps.ReplicaSet) and revision_of(obj) else "It"

@@ -1,8 +1,9 @@
 """Explains in sentences why a container is not ready, and suggests a command that helps. It does no I/O.
 
 `chain.py` calls it for the dashboard and `orchestra why`. A "step" is one entry of an explanation. Its state
-is BAD if the container needs attention, and BUSY if it is still starting. A "mark" is an Event. The
-"application" is the pod's top-level workload, which is the object that the suggested commands change.
+is BAD if the container needs attention, and BUSY if it is still starting. A `pb.Mark` is a summary of an
+Event, with its `reason` and its message as `text`. The "application" is the pod's top-level workload, which
+is the object that the suggested commands change.
 
 An `ObjectName` is an object's kind, namespace and name, and its `ref` is the same as a protobuf message.
 `command` builds the command line `orchestra VERB KIND/NAME WORDS...`. `sentence` capitalizes a message, and

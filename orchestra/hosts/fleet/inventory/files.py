@@ -5,10 +5,10 @@ inventory, which `ansible.py` reads. `docs/inventory.md` describes the formats. 
 or address that ssh connects to, and its `address` is where other hosts reach it. Its `name` is that of its
 node, and its `roles` say whether it runs a "master" (control plane), an "agent" (node daemon) or both.
 
-A `TreeNode` here is a parsed YAML value with its line number, not a Kubernetes Node; its `members` are the
-entries of a mapping. `mapping_entries` returns them and refuses unknown keys, `text_of` returns a scalar as
-it is written, and `name_of` returns one that must be a DNS subdomain. The line number 0 means that an error
-concerns no particular line.
+A `TreeNode` here is a parsed YAML value with its line number, not a Kubernetes Node. Its `members` are the
+entries of a mapping, and its `items` are the elements of a list. `mapping_entries` returns the members and
+refuses unknown keys. `text_of` returns a scalar as it is written, and `name_of` also requires the scalar to
+be a DNS subdomain. The line number 0 means that an error concerns no particular line.
 """
 
 import re
@@ -81,6 +81,7 @@ def load_inventory(path: Path) -> Inventory:
 
 def inventory_text(inventory: Inventory) -> str:
     """Returns YAML that `load_inventory` reads as the same inventory."""
+    # This is the optional name of the whole fleet.
     name = {"name": inventory.name} if inventory.name else {}
     return yaml_text({**name, "hosts": [_entry(host) for host in inventory.hosts]})
 
@@ -96,6 +97,7 @@ def _entry(host: InventoryHost) -> object:
         "agent": dict(host.agent),
     }
     given = {key: value for key, value in settings.items() if value}
+    # `str(host)` is [user@]target[:port].
     return {"host": str(host), **given} if given else str(host)
 
 

@@ -3,9 +3,10 @@
 It also classifies them for `connection.py`: whether a retry may succeed, and whether the request certainly
 had no effect. etcd's errors can be told apart only by their text.
 
-A `CallError` is a failed gRPC call. Its `details` is the server's message, or one of the texts in `causes` if
-the server did not answer, and its `cause` is a short explanation for users. Its `sent` is false if the server
-has certainly not processed the request. `NotProposed` is the Store's error for a request without any effect.
+A `CallError` is a failed gRPC call. Its `details` is the server's message or, if the server did not answer,
+begins with a constant of the module `causes`. Its `cause` is a short explanation for users. Its `sent` is
+false if the server has certainly not processed the request. `NotProposed` is the Store's error for a request
+without any effect.
 
 Source: etcd 3.4, etcdserver/api/v3rpc/rpctypes/error.go.
 """
@@ -85,7 +86,7 @@ _UNAVAILABLE_CODES = frozenset(
 
 
 def is_too_large(error: CallError) -> bool:
-    """Whether gRPC's client refused a message for its size."""
+    """Whether gRPC, on our side or on etcd's, refused a request or a response for its size."""
     return error.code == Code.RESOURCE_EXHAUSTED and _TOO_LARGE in error.details.lower()
 
 

@@ -61,8 +61,8 @@ class NodeIndex:
         self._nodes: dict[bytes, str] = {}
         # The index has all changes up to this revision. It is 0 until the index is built.
         self._revision = 0
-        # A cancelled update may have applied some later changes, up to this revision. The next update must go
-        # at least that far for the index to be consistent again.
+        # If `_apply_changes` or `_read_all` was cancelled, it may have applied some later changes, up to this
+        # revision. The index is consistent again only once it has all changes up to there.
         self._partial_revision = 0
         self._building: asyncio.Task[None] | None = None
 
@@ -112,6 +112,7 @@ class NodeIndex:
             self._store.unguarded.watch(*self._range, start_revision=self._revision + 1) as watch,
         ):
             while self._revision < revision:
+                # Makes the watch send a batch with its current revision soon, even if no pod has changed.
                 watch.request_progress()
                 try:
                     async with asyncio.timeout(TIMEOUT_SECONDS):
