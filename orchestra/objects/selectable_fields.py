@@ -21,7 +21,8 @@ _INVOLVED_OBJECT_FIELDS: Final = (
     "resourceVersion",
     "fieldPath",
 )
-# The selectable fields besides the name, by resource. A kind that is not listed supports name and namespace.
+# The selectable fields besides the name, by the kind's plural name and API group. A built-in kind that is not
+# listed supports name and namespace.
 _FIELDS: Final = {
     "certificatesigningrequests.certificates.k8s.io": ("spec.signerName",),
     "clustertrustbundles.certificates.k8s.io": ("spec.signerName",),

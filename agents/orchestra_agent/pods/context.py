@@ -112,20 +112,21 @@ class WorkerContext:
     prepare_proxy: Callable[[core.Pod], Awaitable[None]] = _do_nothing
     # The node's image store. With None, no images are pulled.
     images: Images | None = None
-    # The path of the runtime's mount namespace, or "" if it has none of its own.
+    # The path in /proc by which nsenter can enter the runtime's mount namespace. It is "" if the runtime has
+    # no mount namespace of its own.
     mount_namespace: str = ""
     # The PersistentVolumes that the node's pods use.
     volumes: VolumeCatalog = field(default_factory=VolumeCatalog)
     # How much longer than usual the master may need to take a deleted pod out of its Services on all nodes.
     # The master sets it for large clusters.
     drain_delay_ns: int = 0
-    # The uids of the starting pods whose Pending status is not reported yet. Most pods are running a moment
-    # later, so the delay saves the master a write.
+    # The uids of the starting pods whose Pending status is being held back for a moment. Most pods are
+    # running by then, which saves the master a write.
     delayed_reports: set[str] = field(default_factory=set)
 
     @property
     def why_no_images(self) -> str:
-        """Why this node runs containers on its own files instead of their images, or "" if it runs images."""
+        """Why containers here run on the node's files instead of their images, or "" if they use images."""
         if self.settings.ignores_images:
             return "this node's agent runs with --images=ignore"
         # Without Linux namespaces, a node runs only folders that were uploaded with `orchestra push`.

@@ -63,7 +63,8 @@ def volume_root(volume: core.Volume, directory: PodDirectory) -> Path:
     if has_generated_files(source) or source.HasField("emptyDir"):
         return directory.volume(volume.name)
     if source.HasField("hostPath"):
-        # If the node keeps its logs elsewhere than in /var/log, a hostPath for them is redirected there.
+        # If the node's log folder is not /var/log, a hostPath such as /var/log/pods is redirected into that
+        # folder. The pod's own log folder, `directory.logs`, is only used to find it.
         return resolve_host_path(directory.logs, Path(source.hostPath.path))
     if is_persistent(volume):
         # The pod's directory has a symlink to each volume that outlives the pod.
@@ -126,6 +127,7 @@ def mounts_of(
                 source=str(root / subpath),
                 target=mount.mountPath,
                 read_only=read_only or volume.volumeSource.persistentVolumeClaim.readOnly,
+                # The volume's whole directory, without the subPath.
                 volume=str(root),
                 follows_host=mount.mountPropagation == "HostToContainer",
                 kind=kind,

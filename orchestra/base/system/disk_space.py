@@ -1,7 +1,7 @@
-"""Limits the disk space that images, volume copies and backups may take.
+"""Limits the disk space that images, backups and copies of PersistentVolumes' data may take.
 
 A node evicts pods when the free bytes or inodes of its disk fall below the eviction thresholds. Code that
-writes much data asks a `DiskBudget` first, which reserves those thresholds plus a margin.
+writes much data asks a `DiskBudget` first, which keeps those thresholds plus a margin free.
 """
 
 import errno

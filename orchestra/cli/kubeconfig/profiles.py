@@ -16,8 +16,8 @@ from orchestra.base.errors import OrchestraError
 FOLDER: Final = "~/.orchestra/kubeconfig"
 # The address on which forwarders listen.
 FORWARDER_ADDRESS: Final = "127.0.0.1"
-# The credentials expire after this time. The client then runs the plugin again, which restarts a forwarder
-# that has died.
+# The plugin tells its client, such as kubectl, to cache the credentials for this long. The client then runs
+# the plugin again, which restarts a forwarder that has died.
 RENEWAL_SECONDS: Final = 60
 
 

@@ -68,6 +68,7 @@ class CustomPrinter(Strategy[ParsedObject]):
 
 
 def _describe(out: "Description", values: dict[str, Any], level: int) -> None:
+    """Writes a dict and everything in it as `Label: value` lines, indented by `level` steps."""
     for name, value in sorted(values.items()):
         if not isinstance(value, dict | list):
             out.field(_label(name), _go_text(value), level)
@@ -81,7 +82,7 @@ def _describe(out: "Description", values: dict[str, Any], level: int) -> None:
 
 
 def _label(name: str) -> str:
-    """Returns the label for a field, such as `Base URL` for baseURL. Names with digits or dots are kept."""
+    """Returns a field's label, such as `Base URL` for baseURL. A name with digits or dots is not changed."""
     if not name.replace("-", "").isalpha():
         return name
     words = _WORDS.findall(name) if name.isascii() else [name]

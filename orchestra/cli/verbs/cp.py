@@ -3,7 +3,7 @@
 Like `kubectl cp`, it runs `tar` in the container through exec. The local archive code blocks, so it runs in a
 thread. An "exchange" is the client's bidirectional stream to a command in a container.
 
-A `Session` is one run of a command: its flags' values (`options`), its `arguments`, and its API client.
+A `Session` is one run of `orchestra cp`: its flags' values (`options`), its `arguments`, and its API client.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ class CopyPath(NamedTuple):
     path: str
     # The pod's name, or "" for a path on this machine.
     pod: str = ""
-    # The pod's namespace, or "" for that of the command.
+    # The pod's namespace, or "" for the one that --namespace or the current context selects.
     namespace: str = ""
 
 

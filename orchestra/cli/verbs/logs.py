@@ -100,7 +100,8 @@ async def _find_pods(session: Session) -> tuple[list[core.Pod], list[str]]:
             if isinstance(obj, JOB.message)
             else await newest_job(session.client, cast("batch.CronJob", obj))
         )
-        # These are the Job's pods, its latest attempt first. The call waits for a pod that is about to start.
+        # These are the Job's pods: those that have run come first, the newest at the front. If none has run
+        # yet, the call waits briefly for one to start.
         pods = await pods_with_logs(session.client, job)
         if pods:
             # A container that could not start has an empty log, which would not show the reason.

@@ -55,7 +55,8 @@ class RegistryRequest:
         self._pieces = service.pieces
         self._records = service.records
         self._uploads = service.uploads
-        # `_item` is the last path segment: a tag, a digest or an upload id.
+        # `part` is the section of the API, such as "blobs". `_item` is the last path segment: a tag, a digest
+        # or an upload id.
         self._repository, part, self._item = _split(unquote(self._path))
         route = _ROUTES.get((part, "GET" if request.method == "HEAD" else request.method))
         if route is None:
@@ -88,6 +89,7 @@ class RegistryRequest:
         If not, the client is told that the blob is missing and uploads it, which restores a lost blob.
         """
         try:
+            # Fetches the file from another master, unless this one has it.
             await self._pieces.ensure_local(record)
         except Unavailable:
             return False
@@ -257,7 +259,7 @@ class RegistryRequest:
         return json_reply({**more, field: page}, *headers)
 
     def _link(self, last: str) -> tuple[str, str]:
-        """Returns the header that leads to the page after this item."""
+        """Returns the Link header for the next page, which begins after the name or digest `last`."""
         return "link", f'<{self._path}?{urlencode({**self._query, "last": last}, safe="/:")}>; rel="next"'
 
     async def _referrers(self) -> HttpResponse:

@@ -3,10 +3,12 @@
 They cover ResourceClaims and their templates, DeviceClasses, ResourceSlices and DeviceTaintRules.
 Source: Kubernetes' pkg/apis/resource/validation.
 
-Each rule adds its findings to `errors`. `errors.check` runs a syntax check, which returns a message or None
-like the functions of `names`, and returns whether the value has passed. An error added to `errors.lenient`
-rejects a write through the Kubernetes REST API. A write through Orchestra's own gRPC API succeeds with a
-warning, so that manifests which Orchestra 0.4.0 accepted keep working.
+Each rule adds its findings to `errors`. A syntax check, such as `names.dns_label`, returns an error message,
+or None for a valid value. `errors.check` runs one, and returns whether the value has passed.
+
+An error added to `errors.lenient` rejects a write through the Kubernetes REST API. A write through
+Orchestra's own gRPC API succeeds with a warning, so that manifests which Orchestra 0.4.0 accepted keep
+working.
 """
 
 import re

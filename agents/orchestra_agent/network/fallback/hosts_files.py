@@ -2,7 +2,7 @@
 
 This applies to pods that share the machine's network because the node cannot give them addresses of their
 own. Cluster IPs do not work there, so `LoopbackServices` serves each Service at a loopback address, and
-provides these names and addresses. `loader.py` runs this module.
+provides these names and addresses. `loader.py` creates the node's one `HostsFiles`.
 """
 
 import asyncio

@@ -2,8 +2,8 @@
 
 The link's *speaker* (`speaker.py`, named as in MetalLB) uses them to answer ARP and NDP, and to exchange
 *advertisements*, by which the agents elect the node that *holds* each address, and so answers for it. A
-*sibling* is another agent on the same machine. `Blocks` is a set of addresses, as a bitmap for each prefix
-(an address without its last byte).
+*sibling* is another agent on the same machine. `Blocks` is a set of addresses: it maps a prefix (an address
+without its last byte) to a bitmap, in which bit N stands for the address whose last byte is N.
 
 These are packet sockets, so no IP firewall interferes. Source: packet(7).
 """
@@ -23,8 +23,8 @@ from orchestra_agent.network.load_balancer import advertisements
 from orchestra_agent.network.load_balancer.blocks import Blocks, addresses_in, difference
 from orchestra_agent.network.load_balancer.election import PING_BLOCKS, Advertisement
 
-# One call reads at most this many frames from a socket, so that a flood does not delay the next
-# advertisement.
+# `_read` takes at most this many frames from a socket at a time, so that a flood does not delay the sending
+# of the next advertisement.
 _READS_MAX: Final = 16
 _FRAME_BYTES: Final = 1500
 # These errors mean that the interface is busy, down or gone. They can be ignored, because every frame is sent
@@ -74,9 +74,9 @@ class LinkSockets:
         """Sends an advertisement to every agent on the link."""
         for payload in advertisements.encode_advertisement(advertisement):
             self.send(arp_ndp.Frame(advertisements.ETHER_TYPE, arp_ndp.BROADCAST, payload))
-            # `blocks` normally has the sender's addresses. PING_BLOCKS instead marks a ping from an agent
-            # that holds none. A ping only tests the interface of a holder which reports that it has received
-            # no packets lately, so siblings need no copy.
+            # `blocks` normally has the addresses that the sender holds. PING_BLOCKS instead marks a "ping"
+            # from an agent that holds none. It is sent when a holder reports that it has received no packets
+            # lately, to test whether its interface can still receive. A copy on loopback would not test that.
             if advertisement.blocks != PING_BLOCKS:
                 self.send(
                     arp_ndp.Frame(advertisements.ETHER_TYPE, arp_ndp.BROADCAST, self._link_tag + payload),

@@ -94,7 +94,8 @@ def accept_commands(
         open_ports = [int(port) for rule in existing for port in re.findall(r"--dport (\d+)", rule)]
         wanted_ports = open_ports if ports is None or hook != "INPUT" else sorted(ports)
         wanted += [f"-p tcp -m tcp --dport {port}" for port in wanted_ports]
-        # The rules are not compared as text, because versions of iptables print them differently.
+        # Versions of iptables print the same rule differently. So only the number of rules, the pods' address
+        # range and the ports are compared.
         if (
             len(existing) != len(wanted)
             or str(family.cluster_cidr) not in existing[0]

@@ -86,7 +86,8 @@ class StaticPodManager:
 
     While a file is invalid, the pod from its last valid content keeps running.
 
-    stored: takes a uid, and returns that pod as the agent has stored it before a reboot, or None.
+    stored: takes a uid, and returns that pod from the agent's records on disk if it no longer runs, as after
+        a reboot. Otherwise it returns None.
     start: starts a pod.
     record: records a Kubernetes Event about the node.
     """
@@ -230,6 +231,7 @@ class StaticPodManager:
             self._protected_uids = set()
         for worker in workers:
             unwanted = worker.uid not in wanted and worker.uid not in self._protected_uids
+            # `state.deleted` is true once the worker has handled a PodDeleted message.
             if unwanted and not worker.state.deleted:
                 log.info("stopping a static pod: its file was removed or changed", pod=worker.title)
                 # A deleted pod is usually "drained": it keeps running until the control plane confirms that

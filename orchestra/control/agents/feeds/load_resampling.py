@@ -23,8 +23,9 @@ from orchestra.pb import agent_v1_pb2 as agent
 
 # How long a resample waits for answers. The pods of a slower node keep their older values until it answers.
 ANSWER_SECONDS: Final = 0.5
-# An agent answers from its last sample, which may be this old. Other nodes are asked for a window that is
-# shorter by this time, so that it begins no earlier than the window of the pod that has risen.
+# An agent answers from its last sample, which may be this old. So the nodes whose reports have not triggered
+# the resample are asked for a window that is shorter by this time. It then begins no earlier than the window
+# of the pod that has risen.
 SAMPLE_MS: Final = 500
 # The pause after a resample: a fixed part, and a part for each pod. Without it, a rollout of many pods would
 # cause resamples all the time.
@@ -77,6 +78,7 @@ class LoadResampler:
 
     def record_report(self, node: str, report: agent.LoadReport) -> None:
         """Handles a report. The values of risen and fresh pods are not stored, but trigger a resample."""
+        # A report that answers a LoadQuery has the `id` of that query.
         resample = self._in_progress.get(report.id)
         if resample is not None and node in resample.awaited:
             resample.awaited.remove(node)
@@ -138,6 +140,6 @@ class LoadResampler:
             # An answer is dropped if its agent has disconnected or reconnected since the query.
             if self._sessions.get(node) is asked[node]:
                 # The answer replaces the report that caused the resample, so it lists the same pods as risen.
-                # `PodLoads` notifies the autoscalers of such pods.
+                # `PodLoads` notifies the autoscalers that measure a pod which is listed as risen.
                 answer.risen[:] = request.risen.get(node, ())
                 self._loads.record_report(node, answer)

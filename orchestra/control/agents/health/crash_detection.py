@@ -32,7 +32,8 @@ log = get_logger("agents")
 # fraction of the time for which a lost node keeps its pods.
 VOUCH_SECONDS: Final = 0.1
 VOUCH_SHARE: Final = 0.25
-# The upper limit of that time, because a dead node stays Ready meanwhile, and its pods get traffic.
+# The most time that a spawner gets in a small cluster. A dead node stays Ready meanwhile, and its pods get
+# traffic.
 VOUCH_SECONDS_MAX: Final = 5.0
 # Extra time for a spawner that has to load OpenSSL and do a TLS handshake.
 TLS_SECONDS: Final = 0.1
@@ -45,8 +46,9 @@ RETURN_SECONDS: Final = 6.0
 # How many times the slack is added to that. An agent needs one slack to notice that its master has lost
 # power, and waits three more for the next master that it dials, which may be gone too.
 RETURN_SLACKS: Final = 4
-# The wait is extended while other reconnecting agents keep arriving, because they delay each other. It ends
-# when none has arrived for LULL_SECONDS, and after RETURN_SECONDS_MAX at the latest.
+# In a large cluster, agents that reconnect at the same time delay each other, so the wait is extended. It
+# ends when none of them has applied its snapshot for LULL_SECONDS, and after RETURN_SECONDS_MAX at the
+# latest.
 LULL_SECONDS: Final = 3.0
 RETURN_SECONDS_MAX: Final = 60.0
 
@@ -91,7 +93,8 @@ class CrashDetector:
         # The newest Attend call of each node.
         self._calls: dict[str, _AttendCall] = {}
         self._closed = False
-        # The `loop.time()` at which a reconnecting agent has last arrived.
+        # The `loop.time()` at which a reconnecting agent has last applied its initial snapshot. It is only
+        # recorded if the slack is above 0.
         self._returned_at = -math.inf
 
     @property
@@ -121,7 +124,10 @@ class CrashDetector:
         self._await_return(node, instance, now_ns, now_ns)
 
     def agent_registered(self, node: str, instance: str, now_ns: int) -> None:
-        """Extends the wait if the registering agent is the process whose stream has just broken."""
+        """Notes that an agent has sent Register, the first message of a new session.
+
+        If it is the process whose stream has just broken, it gets the time of a reconnecting agent.
+        """
         wait = self._waits.get(node)
         if wait is not None and wait.instance == instance and not wait.is_for_attend_call:
             self._await_return(node, instance, wait.since_ns, now_ns)
@@ -184,7 +190,10 @@ class CrashDetector:
         self._await_spawner(node, instance, self._vouch_seconds, now_ns)
 
     def expect_attend_call(self, node: str, instance: str, now_ns: int) -> None:
-        """Starts to wait for the Attend call that a restarting agent has announced, unless it has arrived."""
+        """Starts to wait for a spawner's Attend call, unless it has arrived already.
+
+        It is called if the Goodbye message of a restarting agent says that its spawner will call.
+        """
         call = self._calls.get(node)
         if call is None or call.instance != instance:
             self._await_spawner(node, instance, ATTEND_SECONDS, now_ns)

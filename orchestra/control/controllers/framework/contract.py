@@ -106,18 +106,19 @@ class ControllerContext:
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "selections", PodSelectorIndex(self.informers.of(POD)))
-        # `is_bulk_work_waiting` returns whether the controllers have used up their share of the time in the
-        # event loop's last iteration.
+        # The controllers have a time budget for each iteration of the event loop. `is_bulk_work_waiting`
+        # returns whether it ran out in the last one.
         object.__setattr__(self, "bursts", PodBursts(self.clock, is_bulk_work_waiting))
         # With `replays=False`, the handler is not called for the pods that are cached already.
         self.informers.of(POD).subscribe(self.bursts.pod_changed, replays=False)
 
     @property
     def lease_ns(self) -> int:
-        """The longest lease that a node's agent may currently hold: the configured time, plus any extension.
+        """The longest lease that a node's agent may currently hold.
 
-        An agent that reaches no master for the length of its lease kills the pods that must never run twice
-        at once, so that they can safely be replaced elsewhere.
+        That is the configured time, plus an extension in a large cluster. An agent that reaches no master for
+        the length of its lease kills the pods that must never run twice at once, such as those of
+        StatefulSets, so that they can safely be replaced elsewhere.
         """
         return self.settings.node_lease_ms * NS_PER_MS + self.liveness.lease_extension_ns
 
@@ -128,7 +129,8 @@ class ControllerContext:
         The leader is the master that was elected to run the controllers. A standby master already runs the
         informers' handlers, but no workers.
         """
-        # `guarded_store` adds its guards to every write as preconditions. NO_TERM is one that never holds.
+        # The "guards" are the preconditions that the store adds to every write. Until this master is the
+        # leader they are NO_TERM, which never holds.
         return self.objects.guarded_store.guards == NO_TERM
 
 

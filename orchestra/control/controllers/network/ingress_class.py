@@ -25,7 +25,7 @@ class IngressClassReconciler:
     """Creates the class when it is missing. If a user sets its default annotation to "false", that stays."""
 
     def __init__(self, context: ControllerContext) -> None:
-        # `context.objects` reads and writes API objects. Its `rng` is a random number generator.
+        # `context.objects` reads and writes API objects. The queue uses its `rng` for the jitter of retries.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self._classes = context.informers.of(INGRESS_CLASS)

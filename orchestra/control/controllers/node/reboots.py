@@ -1,8 +1,10 @@
-"""The reboot controller: drains a node, has it rebooted, and waits until as many pods run as before.
+"""The reboot controller: drains a node, has it rebooted, and waits until the cluster has recovered.
 
 This is an Orchestra feature (docs/maintenance.md). A user requests a reboot, or a node reports that it needs
 one and is rebooted automatically during a maintenance window. The progress is a `Reboot` record in an
 annotation of the Node. `plans.reboots` decides each step from a `RebootObserved`, the state of the cluster.
+The cluster has recovered when as many masters run, and each drained workload has as many ready pods, as
+before the drain.
 
 A node's agent is its daemon, like the kubelet. The masters are the control plane servers, and the one that
 leads runs the controllers. A master may run on a machine that is rebooted.
@@ -50,7 +52,8 @@ _BY_UID: Final = "reboot-uid"
 # Pods are evicted as through the eviction API, but with this message in their DisruptionTarget condition.
 _EVICTION_CAUSE: Final = replace(EVICTION_API_CAUSE, message="the node reboots")
 # The controller polls, because no event announces that a master is back or that a maintenance window opens.
-# The first interval applies while a reboot is requested or in progress, the second otherwise.
+# The first interval applies while a reboot is requested or in progress. The second applies while a node only
+# reports that it needs one. If none does, there is no polling.
 _ACTIVE_POLL_NS: Final = NS_PER_SECOND
 _IDLE_POLL_NS: Final = 30 * NS_PER_SECOND
 # The shortest time between two reconciles.
@@ -122,7 +125,8 @@ class RebootsReconciler:
         steps = plan(self._observe(running, masters_down))
         for step in steps:
             await self._carry_out(step)
-        # The result says when to reconcile again at the latest, and at the earliest.
+        # Reconcile again after the polling interval. An event may cause that earlier, but not within the
+        # cooldown.
         return ReconcileResult(_ACTIVE_POLL_NS if steps else _IDLE_POLL_NS, _COOLDOWN_NS)
 
     def _observe(self, masters: int, masters_down: Sequence[str]) -> RebootObserved:

@@ -6,17 +6,20 @@ which None deletes a record. A "wait" is the record of a back-off after a failur
 server, and ARI is its way to suggest when to renew (RFC 9773). All times are Unix times, and all durations
 are seconds.
 
-A record was written at `since`, and expires at `keep`. `until` is the end of a wait or the time to renew, and
-`is_demanded` means that the authority has set that time, by Retry-After or ARI. `text` is the error of a
-wait. `names` are the hosts of an order, or the addresses of a failed host.
+`Records` maps a key, such as "wait/host/HOST", to a record. A record was written at `since`, and expires at
+`keep`. `until` is the end of a wait or the time to renew, and `is_demanded` means that the authority has set
+that time, by Retry-After or ARI. A wait has the last error in `text`, and counts the consecutive `failures`.
+`names` are the hosts of an order or, in a host's wait, the IP addresses to which the host has resolved.
 
-An attempt is charged to the rate limits before the authority is contacted, and is refunded what it has not
-needed. So a leader that dies has counted too much, never too little. The "duplicate limit" is the limit of
-certificates for exactly the same hosts. The `until` of its record is when the last such certificate has had a
-third of its lifetime. From then on a renewal is "due", and no rate limit delays it.
+An order is charged to every rate limit that may apply before the authority is contacted. When it ends, the
+charges that did not apply are refunded. So a leader that dies has counted too much, never too little.
 
-`rate_limits` also defines the limits of a host's failed validations (`validation_limit`), of orders in all
-and per namespace (`order_limits`), and of certificates per registered domain (`domain_limits`).
+The "duplicate limit" is the limit of certificates for exactly the same set of hosts. The `until` of its
+record is when a third of the lifetime of the newest certificate for that set has passed. From then on a
+renewal is "due", and only the limit of failed validations can delay it.
+
+The module `rate_limits` defines that limit, and those of a host's failed validations (`validation_limit`), of
+orders in all and per namespace (`order_limits`), and of certificates per registered domain (`domain_limits`).
 `replacement_limit` caps the renewals that ARI requests, in case it always asks for an immediate one.
 """
 
@@ -38,8 +41,8 @@ from orchestra.control.edge.certificates.rate_limits import (
 
 # The key of the wait that applies to all orders.
 AUTHORITY_WAIT_KEY: Final = "wait"
-# The back-off after each consecutive failure of a host. It grows to a day, because Let's Encrypt never pauses
-# a host that fails only once a day.
+# The back-off after each consecutive failure of a host. It grows to a day, because Let's Encrypt blocks
+# orders for a host after many consecutive failures, but never for one that fails only once a day.
 _HOST_WAITS: Final = (30, 120, 480, HOUR, 2 * HOUR, 4 * HOUR, 8 * HOUR, 16 * HOUR, DAY)
 # The same for a host that the leader cannot resolve, but that the authority's DNS may know.
 _UNRESOLVED_WAITS: Final = (30, 480, 2 * HOUR, 8 * HOUR, DAY)
@@ -119,7 +122,7 @@ def renewal_time(current: CurrentCertificate, window: tuple[int, int] | None = N
     """
     two_thirds = current.expires - current.lifetime // 3
     start, end = window or (two_thirds - current.lifetime // 20, two_thirds)
-    # A wide window, as for a short-lived certificate, is used only from the middle of the life on.
+    # If the window spans the middle of the certificate's lifetime, only the part after the middle is used.
     middle = current.begins + current.lifetime // 2
     if start < middle < end:
         start = middle
@@ -198,7 +201,8 @@ def _new_order_waits(
 ) -> list[tuple[int, str]]:
     """Returns (end, reason) for each wait that delays a new order.
 
-    A wait for a rate limit ends early if the order becomes exempt from that limit before.
+    An exhausted rate limit counts as a wait too. It ends early if the renewal becomes due, or ARI's renewal
+    time arrives, because the limit then no longer applies.
     """
     requested_at = _renewal_requested_at(wanted, hosts, records)
     due_at = records.get(rate_limits.duplicate_limit(hosts).key, EMPTY_RECORD).until
@@ -229,7 +233,8 @@ def plan_order(wanted: WantedCertificate, records: Records, now: int) -> OrderPl
     """Decides what to do for a Secret now.
 
     A host that is backing off after a failure is left out, so that the other hosts get and keep their
-    certificate. But it is dropped from a certificate that already has it only when that is about to expire.
+    certificate. But if the current certificate has that host, the order is postponed instead, until only a
+    tenth of that certificate's lifetime is left.
     """
     unfinished = records.get(wanted.order_key)
     current = wanted.current
@@ -281,7 +286,7 @@ def record_order_start(
 ) -> RecordChanges:
     """Records a new order, and charges it to every rate limit that may apply.
 
-    key: the certificate's private key, encrypted.
+    key: the certificate's private key, encrypted. Unlike elsewhere in this module, it is no key of a record.
     """
     needed = dict.fromkeys(
         (*_issuing_limits(wanted, hosts, records, now), rate_limits.duplicate_limit(hosts))

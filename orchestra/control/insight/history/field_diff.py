@@ -13,6 +13,7 @@ FIELDS_MAX: Final = 8
 _VALUE_CHARS_MAX: Final = 80
 _PATH_CHARS_MAX: Final = 160
 _DEPTH_MAX: Final = 12
+# The value of a field that the old or the new object does not have.
 _ABSENT: Final = object()
 # These fields change with almost every write, or duplicate other fields.
 _NOISE: Final = frozenset(
@@ -63,7 +64,7 @@ def _children(path: str, value: Any) -> dict[str, Any] | None:
     if isinstance(value, dict):
         return {f"{path}.{key}".lstrip("."): each for key, each in value.items()}
     if isinstance(value, list) and all(isinstance(each, dict) and "name" in each for each in value):
-        # The name is part of the path already, so it is left out of the item.
+        # The name is part of the path already, so it is marked as absent, and gets no line of its own.
         named = {f"{path}[{each['name']}]": {**each, "name": _ABSENT} for each in value}
         if len(named) == len(value) and all(len(each) > 1 for each in value):
             return named
@@ -78,6 +79,7 @@ def _text(value: Any) -> str:
         if isinstance(value, str) and value
         else json.dumps(value, ensure_ascii=False, default=lambda _: "…")
     )
-    # Collapses whitespace, and replaces lone surrogates, which a protobuf string cannot hold.
+    # Collapses whitespace, and replaces lone surrogates, because the caller puts the lines into a protobuf
+    # message, whose strings must be valid UTF-8.
     text = " ".join(text[: 2 * _VALUE_CHARS_MAX].split()).encode(errors="replace").decode()
     return text if len(text) <= _VALUE_CHARS_MAX else f"{text[: _VALUE_CHARS_MAX - 1]}…"

@@ -27,7 +27,7 @@ from orchestra.objects.traffic.peers import canonical_address, named_ports
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 
-# How many ports of a Service are compared, to avoid suggesting a targetPort that another port has.
+# A targetPort is not suggested if one of the Service's ports has it already. Only this many are checked.
 _PORTS_COMPARED_MAX: Final = 100
 
 
@@ -48,7 +48,7 @@ class ProbedEndpoint(NamedTuple):
 
     @property
     def is_starting(self) -> bool:
-        """Whether a container had run for less than GRACE_NS, its time to start listening, at the probe."""
+        """Whether a container was younger than GRACE_NS when the sockets were read, so may listen later."""
         statuses = (*self.pod.status.containerStatuses, *self.pod.status.initContainerStatuses)
         started_ns = max((time_ns(each.state.running.startedAt) for each in statuses), default=0)
         return self.pod_sockets.time_ns < started_ns + GRACE_NS

@@ -71,7 +71,8 @@ class ClusterSnapshot:
     budgets: Sequence[policy.PodDisruptionBudget] = ()
     quotas: Sequence[core.ResourceQuota] = ()
     limit_ranges: Sequence[core.LimitRange] = ()
-    # None if no pod in question has claims, or if the claims are not known.
+    # None if the pods that `orchestra why` was asked about have no claims, or if the user may not list the
+    # claims or another kind that volume scheduling needs.
     storage: SimulatedStorage | None = None
     # The resources that the user may not list, such as "nodes". If there are any, the snapshot is incomplete.
     hidden: list[str] = field(default_factory=list)
@@ -206,7 +207,7 @@ def _quota_usage_after(
     """Returns the usage of a quota with a pod added (sign 1) or removed (sign -1)."""
     if pod is None or pod.metadata.namespace != quota.metadata.namespace:
         return used
-    # With the time 0, a terminating pod always still counts.
+    # A quota counts a terminating pod until its grace period is over. With `now_ns=0`, it never is.
     pod_usage = quotas.usage_increase(quota, pod, old=None, now_ns=0)
     return used | {
         name: used.get(name, ZERO) + (amount if sign > 0 else -amount) for name, amount in pod_usage.items()

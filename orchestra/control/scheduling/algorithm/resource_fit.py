@@ -70,6 +70,7 @@ class NodeReasons:
             self._nodes = {why: nodes & kept for why, nodes in self._nodes.items()}
             self._unevaluated |= changed
         while self._unevaluated:
+            # The entry of a deleted node is None.
             if (node := numbered.by_number[self._unevaluated.pop()]) is not None:
                 for why in self._evaluate(node):
                     self._nodes[why] = self._nodes.get(why, 0) | node.bit
@@ -104,7 +105,10 @@ class CapacityCache:
         self._position = openings.position
 
     def find_node(self, among: NodeSet, start: int = 0) -> NodeView | None:
-        """Returns a node with room from `among`, or None. It searches down from number `start`, and wraps."""
+        """Returns a node with room from `among`, or None.
+
+        It tries the node numbers below `start` in descending order, and then the others from the highest.
+        """
         if self.full:
             among &= ~self.full
         while among:

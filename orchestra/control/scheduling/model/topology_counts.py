@@ -131,8 +131,9 @@ class DomainCounter:
 
     def refresh(self) -> None:
         """Rebuilds the sets of nodes from `counts`. Raises: DecisionPaused."""
-        # The nodes of each domain. `partition` groups all nodes by a function's result, which it caches under
-        # the given key, and `domains` groups them by the value of a label.
+        # The nodes of each domain, and under None the nodes that are in no domain. `domains` groups all nodes
+        # by the value of a label. `partition` groups them by a function's result; its first argument only
+        # names the cache entry for that grouping.
         self._domains: Mapping[str | None, NodeSet] = {}
         if self.key == EACH_ZONE:
             self._domains = self._nodes.partition(self.key, self.domain_of)
@@ -141,7 +142,7 @@ class DomainCounter:
         self.is_stale = False
         # Resets the cached property.
         vars(self).pop("domain_count", None)
-        # All nodes of the domains that have matching pods, by the domain's count.
+        # Maps each pod count above 0 to all nodes of the domains that have this count.
         self.nodes_by_count: NodesByValue = {}
         for domain, count in self.counts.items():
             nodes = self._nodes.by_name[domain].bit if self.key == EACH_NODE else self._domains[domain]
@@ -252,8 +253,8 @@ class TopologyIndex:
     def drop_partial_counters(self) -> None:
         """Drops the counters that cover only some nodes.
 
-        After a change of labels or taints, pods request counters for other sets of nodes, and the old ones
-        would only cost time.
+        After a node's labels or taints have changed, the plugins ask for counters with other sets `within`,
+        and updating the old counters would only cost time.
         """
         for query, key, within in list(self._counters):
             if within != ALL_NODES:
@@ -305,9 +306,10 @@ class TopologyIndex:
             del counter.groups[group]
 
     def without_unread_labels(self, shape: PodShape) -> PodShape:
-        """Returns the shape without the labels that no filter currently reads.
+        """Returns the shape with only the labels that can currently affect which nodes its pod fits.
 
-        The pods of a StatefulSet or an indexed Job differ in such labels, and still fit the same nodes.
+        Those are the labels that its own required rules select by, or a placed pod's required anti-affinity.
+        The pods of a StatefulSet or an indexed Job differ in name or index labels, yet fit the same nodes.
         """
         rules: list[AffinityTerm | SpreadConstraint] = [*shape.rules.terms, *shape.rules.spreads]
         own_keys = {
@@ -368,7 +370,8 @@ class TopologyIndex:
 
         `is_required` restricts them to required (True) or preferred (False) terms.
         """
-        # A shape gets NO_NAMESPACE to test whether its pod would fit if rules between pods did not count.
+        # No real pod has NO_NAMESPACE. It is set to test whether a pod would fit if no term selected it.
+        # it.
         if self.has_terms and shape.namespace != NO_NAMESPACE:
             for term in self._term_index.find(tags_of(shape.namespace, shape.labels)):
                 if is_required in (None, term.is_required) and self.is_in_scopes(shape, term.scope):

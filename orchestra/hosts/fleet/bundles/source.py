@@ -3,8 +3,8 @@
 They come from the running program, from a wheel, or from a checkout. Together they form a "release", which is
 named by Orchestra's version and a hash of the files.
 
-A `PackedFile` has a path within the release's archive, the content, and optionally the path of a local file
-whose cached bytecode is reused if it has the same content.
+A `PackedFile` has a path within the release's archive, the content, and optionally the path of a local file.
+If that file has the same content, its cached bytecode is put into the archive, which saves compiling it.
 """
 
 import asyncio
@@ -38,13 +38,13 @@ _EXCLUDED_SUFFIXES: Final = (".pyi", ".pyc", ".swp", ".orig", "~")
 
 @dataclass(frozen=True)
 class ReleaseSource:
-    """The part of a release that is the same on all platforms."""
+    """Orchestra's own code, which is the same on all platforms. The libraries are packed separately."""
 
     version: str
     # The libraries that it depends on (PEP 508), without optional ones.
     requirements: tuple[str, ...]
-    # The files of Orchestra's packages, and a METADATA file. That lets a host install its own release on
-    # further hosts.
+    # The files of Orchestra's packages, and a METADATA file. `running_source` needs that file when
+    # `orchestra fleet` is later run on one of the hosts, to install this release on further hosts.
     files: tuple[PackedFile, ...]
 
     @cached_property

@@ -119,8 +119,8 @@ def _validate_label_keys(
 ) -> None:
     """Checks `field`, which is matchLabelKeys or mismatchLabelKeys.
 
-    When a pod is created, each of these keys adds a requirement to the selector. So a key that occurs more
-    than once in the selector must have been there already, which is not allowed for matchLabelKeys.
+    The user must not put a key of matchLabelKeys into the selector too. But when a pod is created, the server
+    adds a requirement for each such key to the selector. So only a second occurrence there is an error.
     """
     keys = getattr(term, field)
     selector = term.labelSelector

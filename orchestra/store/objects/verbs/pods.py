@@ -5,9 +5,9 @@ eviction as the CREATE of an Eviction. They do not see the write of the pod that
 
 `_retrier` reads the stored pod, passes it to a function `request` that returns the write, and repeats that
 after a conflict. `run_optimistically` first tries with this server's local, possibly stale, copy of the pod.
-`review_dispatcher` calls the webhooks and policies; its configurations are empty if there are none. The
-module `strict` has checks that Kubernetes makes, and `write_options.strict` asks for exactly Kubernetes'
-validation, as the REST API does.
+`review_dispatcher` calls the webhooks and policies. Its `configurations.current` is a cache of those that are
+configured. The module `strict` has checks that Kubernetes makes, and `write_options.strict` asks for exactly
+Kubernetes' validation, as the REST API does.
 """
 
 from collections.abc import Callable, Mapping
@@ -50,8 +50,8 @@ class PodWriter(ApplyingWriter):
     ) -> None:
         """Replaces a pod's status, faster than the general read-modify-write verb `mutate` would.
 
-        `status_after` gets the stored pod, which is shared. It returns the new status, or None to write
-        nothing. Raises: Conflict when the pod has another uid; Invalid; NotFound.
+        `status_after` gets the stored pod, which it must not change. It returns the new status, or None to
+        write nothing. Raises: Conflict when the pod has another uid; Invalid; NotFound.
         """
 
         async def request(old: core.Pod) -> UpdateWrite | None:
@@ -124,7 +124,8 @@ class PodWriter(ApplyingWriter):
         """Binds a pod to a node, and adds the annotations to it.
 
         is_subresource: whether the request is for `pods/binding` rather than the legacy resource `bindings`.
-        Raises: Conflict if it is bound, gated or being deleted, or has another uid or resourceVersion.
+        Raises: Conflict if the pod is bound already, has scheduling gates, is being deleted, or has another
+        uid or resourceVersion.
         """
 
         async def review_binding() -> core.Binding:
@@ -140,7 +141,7 @@ class PodWriter(ApplyingWriter):
             )
             resource = POD if is_subresource else _BINDINGS
             subresource = "binding" if is_subresource else ""
-            # The cached webhook configurations suffice, because the transaction fails if they are outdated.
+            # The cached webhook configurations suffice, because the write of the pod fails if they are stale.
             binding: core.Binding = await self.review_dispatcher.review_subresource(
                 resource,
                 subresource,
@@ -173,7 +174,8 @@ class PodWriter(ApplyingWriter):
             return BindWrite(POD, bound, old, "binding", dry_run, write_options, is_reviewed=True)
 
         # The scheduler's bindings, which have no field manager, may start from a possibly stale local read of
-        # the pod, but only if no webhook could be called for that stale pod.
+        # the pod, but only if no webhooks or policies are configured. Otherwise those could be called for a
+        # pod that has changed or is gone.
         is_optimistic = (
             not dry_run
             and not write_options.manager

@@ -1,9 +1,10 @@
 """Builds the root file system of a "confined" container, which runs a program installed on the node.
 
-A container is confined if it has no image, and Pod Security admission applies to its pod, so that it must not
-see the node's files. Its root is empty except for the paths that the agent lists, read-only. Its /sys has
-none of the file systems that the node mounts there, and only its own cgroups. `rootfs.py` calls these
-functions between fork and exec.
+A container is confined if it has no image, and its pod's Kubernetes namespace enforces the Pod Security level
+baseline or restricted, so that it must not see the node's files. Its root is empty except for the node's
+programs, libraries and parts of /etc, whose paths the agent lists. Its /sys has none of the file systems that
+the node mounts there, and only the container's own cgroups. `rootfs.py` calls these functions between fork
+and exec.
 
 `NodeRootfs` has what the roots of all containers share: the `mount_point` at which each one is assembled, a
 `directory` for temporary files, the `hidden` data directories of Orchestra, and the `masked` paths of the
@@ -81,7 +82,8 @@ def _mount_readable_files(path: str, target: str, empty_layer: str) -> None:
         with _as_nobody():
             mount("orchestra", mount_point, "overlay", MS_RDONLY | MS_NODEV, f"lowerdir={source}:{empty}")
     except OSError:
-        # There is no overlayfs, or it does not support this file system.
+        # There is no overlayfs, or it does not support this file system. This bind mount is read-only too,
+        # but does not hide the files that `nobody` may not read.
         mount(path, target, "", MS_BIND | MS_REC)
         syscalls.mount_read_only(target)
     finally:

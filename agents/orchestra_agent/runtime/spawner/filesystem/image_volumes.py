@@ -36,7 +36,8 @@ _KERNEL_DIRECTORIES = ("/proc/", "/sys/", "/dev/")
 def make(config: ProcessConfig, upper: str, others: Sequence[MountSpec]) -> list[MountSpec]:
     """Creates an empty directory for each VOLUME where the pod mounts nothing. Raises: OSError.
 
-    `upper` is the directory of the container's writable layer, and `others` are the pod's own mounts.
+    `upper` is the directory that contains overlayfs's upperdir and workdir for the container. The new
+    directories are created beside those two. `others` are the pod's own mounts.
     """
     taken = {mount.target for mount in others}
     mounts = []
@@ -57,10 +58,14 @@ def make(config: ProcessConfig, upper: str, others: Sequence[MountSpec]) -> list
 
 
 def fill(fd: int, mount: MountSpec) -> int:
-    """Copies the image's files into the directory `fd`, before any volume covers them. Raises: OSError.
+    """Copies the files that the image has at `mount.target` into the volume. Raises: OSError.
 
-    Returns the descriptor to mount. That is `fd`, or a detached bind mount (open_tree(2)) of the image's own
-    path if that is too large or no directory, or -1 if the path must not be covered.
+    It runs in the container's root before any volume is mounted. `fd` is a detached bind mount (open_tree(2))
+    of the empty directory that `make` has created.
+
+    Returns the descriptor to mount. That is usually `fd`. If the image has too much there, or something other
+    than a directory, it is a detached bind mount of the target itself. It is -1 if the target is `/` or in
+    /proc, /sys or /dev, where nothing may be mounted over it.
     """
     path = os.path.realpath(mount.target)
     if path == "/" or f"{path}/".startswith(_KERNEL_DIRECTORIES):

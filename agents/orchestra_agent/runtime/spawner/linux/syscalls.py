@@ -212,7 +212,10 @@ def set_hostname(name: str) -> None:
 
 
 def set_file_user(user: int, group: int) -> tuple[int, int]:
-    """Calls setfsuid(2) and setfsgid(2), and returns the old ids. Leaving root drops file capabilities."""
+    """Calls setfsuid(2) and setfsgid(2), and returns the old ids.
+
+    A change from root to another user disables the capabilities that override file permissions.
+    """
     group_before = _libc.setfsgid(group)
     return _libc.setfsuid(user), group_before
 
@@ -301,7 +304,8 @@ def set_capabilities(mask: int, *, is_ambient: bool = False) -> None:
     """Sets the permitted and effective capabilities. `is_ambient` makes them ambient too."""
     header = struct.pack("<Ii", _CAPABILITY_VERSION_3, 0)
     _check(_libc.capget(header, _capabilities), "capget")
-    # Each half is (effective, permitted, inheritable). Even root may lack some permitted capabilities.
+    # The kernel uses (effective, permitted, inheritable) for the capabilities 0 to 31, and then the same for
+    # 32 to 63. Even root may lack some permitted capabilities.
     _, permitted_low, _, _, permitted_high, _ = struct.unpack("<6I", _capabilities.raw)
     mask &= permitted_low | permitted_high << 32
     low = mask & 0xFFFFFFFF
@@ -326,8 +330,12 @@ def filter_system_calls(program: bytes) -> None:
 
 
 def filter_devices(group: int, program: bytes) -> None:
-    """Attaches a BPF program of the type CGROUP_DEVICE to an open cgroup directory, beside any others."""
-    # Each command takes its form of union bpf_attr. The kernel requires a licence, and accepts an empty one.
+    """Attaches a BPF program of the type CGROUP_DEVICE to a cgroup, beside any programs that it has.
+
+    `group` is a file descriptor of the cgroup's directory.
+    """
+    # Each bpf(2) command takes its own member of union bpf_attr. BPF_PROG_LOAD requires a licence string, and
+    # accepts an empty one.
     licence = b"\0"
     load = struct.pack(
         "=IIQQ", _BPF_PROG_TYPE_CGROUP_DEVICE, len(program) // 8, *map(_address, (program, licence))

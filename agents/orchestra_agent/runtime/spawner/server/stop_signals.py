@@ -21,8 +21,8 @@ _PTRACE_SEIZE = 0x4206
 # These signals do not kill PID 1 while it is traced, so it would repeat the faulty instruction forever.
 _FAULTS = (signal.SIGSEGV, signal.SIGBUS, signal.SIGILL, signal.SIGFPE, signal.SIGTRAP, signal.SIGSYS)
 
-# The results of `deliver_signal`: the program's handler gets the stop signal, the kernel drops the stop
-# signal, or the signal was another one.
+# The results of `deliver_signal`. HANDLED: the program catches the stop signal, or has set it to SIG_IGN.
+# DROPPED: it does neither, so the kernel drops the signal. OTHER: this was not the stop signal.
 HANDLED = "handled"
 DROPPED = "dropped"
 OTHER = "other"
@@ -52,7 +52,10 @@ def deliver_signal(pid: int, status: int, stop_signal: int) -> str:
 
 
 def stop_tracing(pid: int, status: int) -> None:
-    """Detaches from a thread that waitpid(2) has reported as stopped, and delivers its signal."""
+    """Detaches from a thread that waitpid(2) has reported as stopped, and delivers its signal.
+
+    This is for a container's thread or orphan that has made the spawner its tracer with PTRACE_TRACEME.
+    """
     with contextlib.suppress(ProcessLookupError):
         syscalls.ptrace(_PTRACE_DETACH, pid, os.WSTOPSIG(status))
 

@@ -59,8 +59,9 @@ class LostNodes:
     def eviction_at_ns(self, name: str, since_ns: int, interval_ns: int) -> int | None:
         """Returns when a lost node's pods may be evicted while most nodes are lost. None if it is not lost.
 
-        Starting at `since_ns`, when that disruption began, the pods of one node are evicted per interval, the
-        earliest loss first. The first node waits for a whole interval too, because all nodes may return.
+        `since_ns` is since when most nodes have been lost. From then on, the pods of one node are evicted per
+        interval, the earliest loss first. The first node waits for a whole interval too, because all nodes
+        may return.
         """
         at_ns = self._lost_at_ns.get(name)
         if at_ns is None:

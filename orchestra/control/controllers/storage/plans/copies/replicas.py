@@ -1,22 +1,26 @@
 """Plans the periodic copying of a replicated volume to its *replica* on a second node.
 
-`planner` calls these pure functions. When the volume's pods stop gracefully, a *last copy* is made at once,
+`planner` calls these pure functions. When the volume's pods stop gracefully, a *final copy* is made at once,
 so that a planned stop loses no data. The *replica state*, which an annotation of the volume shows, is one of:
 
 - `AGEING`: pods are running, so a crash would lose their writes since the last replication.
-- `OWED`: the pods or their node have stopped gracefully, and the last copy is still missing.
+- `OWED`: the pods or their node have stopped gracefully, and the final copy is still missing.
 - `WHOLE`: no pod has run since the last replication began.
 
-In the volume's record (`Copies`), `replica` is the last complete copy, and `replica_node` is the node that
+In the volume's record (`Copies`), `replica` is the newest complete copy, and `replica_node` is the node that
 gets the next one. A *chore* is clean-up that a node does later, and a *task* is a move, snapshot, restore or
 the like. The volume's *group* consists of all volumes that share pods with it. A node is *leaving* if its
-agent has announced that it is stopping. A node is *ruled out* if a selector, a taint or an unreachable volume
-excludes the group's pods from it. PROVIDED is the annotation that is set once the node has created the
-volume.
+agent has announced that it is stopping. A node is *ruled out* if the group's pods cannot run there because of
+a selector, a taint, or the node affinity of another volume that they use. PROVIDED is the annotation that is
+set once the volume has been created on its node.
 
 `observed` is everything that is known about one volume. Its `node` is the node with the volume's data, and
-its `parameters` are those of the StorageClass. A step writes the record (`Write`), has agents run commands
-(`RunJob`), or waits for a change or until a given time (`Wait`).
+its `parameters` are those of the StorageClass. `replication_begun_ns` and `replicated_ns` are when the last
+successful replication began and ended, and `pod_ended_ns` is when a pod of the volume last ended or its data
+was replaced. These three are None until this master has seen that happen while running the controllers.
+
+A step writes the record (`Write`), has agents run commands (`RunJob`), or waits for a change or until a given
+time (`Wait`).
 """
 
 import zlib
@@ -45,7 +49,7 @@ from orchestra.pb.copies_v1_pb2 import CopyResult
 # The job name under which the failures of replications are counted.
 JOB: Final = "replica"
 _ZONE: Final = "topology.kubernetes.io/zone"
-# The shortest time between two last copies, if pods keep ending while other pods still use the volume.
+# The shortest time between two final copies, if pods keep ending while other pods still use the volume.
 _LAST_COPY_INTERVAL_NS: Final = 3 * NS_PER_SECOND
 
 
@@ -63,7 +67,7 @@ def _is_stopping(observed: VolumeObserved) -> bool:
 
 
 def replica_state(observed: VolumeObserved) -> str:
-    """Returns the value for the annotation REPLICA_STATE, or "" if the volume is not replicated yet."""
+    """Returns the value for REPLICA_STATE, or "" if the volume needs no replica or is not created yet."""
     annotations = observed.volume.metadata.annotations
     if not observed.is_replicated or PROVIDED not in annotations:
         return ""
@@ -81,8 +85,8 @@ def replica_state(observed: VolumeObserved) -> str:
         return OWED
     if lost_ns is not None:
         return stored
-    # A master that has just taken over the controllers does not know when the last copy began, and so makes
-    # another.
+    # A master that has just taken over the controllers does not know when the last replication began, and so
+    # makes a final copy to be safe.
     if observed.replication_begun_ns is None and (
         stored == OWED or (stored != WHOLE and not _pods_on_node(observed))
     ):
@@ -98,8 +102,8 @@ def plan_copy(observed: VolumeObserved) -> CopyStep:
     is_ready = PROVIDED in annotations and HOLD not in annotations and observed.is_connected(observed.node)
     if not observed.is_replicated or copies.task or not is_ready:
         return Wait()
-    # These are the interval between replications (COPY_SECONDS), and how long a node must be lost before a
-    # failover.
+    # REPLICATED_PARAMETERS are two durations: the interval between replications (COPY_SECONDS), and how long
+    # a node must be lost before a failover.
     for name in record.REPLICATED_PARAMETERS:
         if name in observed.parameters and not record.seconds_of(observed.parameters[name]):
             return _report_problem(copies, f'{name} of its class must be a number above 0, such as "60"')
@@ -153,8 +157,8 @@ def _place_replica(observed: VolumeObserved, copies: Copies) -> CopyStep | None:
         # Normally the replica stays on a lost node for as long as a failover would wait for that node.
         until_ns = observed.dead_at_ns(lost_ns)
         if replica_state(observed) == OWED and not _pods_on_node(observed):
-            # A node drain or a shutdown may be waiting for this last copy, so choose another node soon. The
-            # grace is how long an agent may need to connect to another master.
+            # A node drain or a shutdown may be waiting for this final copy, so choose another node soon.
+            # RECONNECT_GRACE_NS is how long an agent may need to connect to another master.
             until_ns = observed.now_ns if observed.is_leaving(node) else lost_ns + RECONNECT_GRACE_NS
         if observed.now_ns < until_ns:
             return Wait(until_ns)
