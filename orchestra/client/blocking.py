@@ -43,7 +43,7 @@ class BlockingReader:
     The methods are coroutines so that code written for Client can call them, but they block and never
     suspend.
 
-    Every method raises BlockingCallError where Client would try another master, read a second page, pass on a
+    Each read raises BlockingCallError where Client would try another master, read a second page, pass on a
     warning or raise an ApiError. The caller then repeats the read with a Client.
     """
 
@@ -176,6 +176,7 @@ def _kind_fields(kind: Kind | str) -> dict[str, Any]:
     if isinstance(kind, str):
         return {"resource": kind}
     if kind.is_built_in:
+        # In the gRPC API, each built-in kind has a number.
         return {"kind": kind.number}
     return {"resource": f"{kind.plural}.{kind.version}.{kind.group}"}
 

@@ -42,7 +42,8 @@ class _Entry(Generic[ObjectT]):
     def __init__(self) -> None:
         # None after the decoded form was evicted. `stored` is not empty then.
         self.obj: ObjectT | None = None
-        # The serialized object. Empty if the object cannot be decoded again and must stay decoded.
+        # The serialized object. Empty if `put` got no bytes, or the cache has no `decode` function. The
+        # object must then stay decoded.
         self.stored = b""
         # The store's revision at the object's last change.
         self.revision = 0
@@ -252,7 +253,7 @@ class ObjectCache(Generic[ObjectT_co]):
         If an index of this name exists already, it is assumed to be the same, and nothing happens.
 
         Two flags let the cache skip the function for most updates:
-        sparse: most objects have no values, and such an object gains one only if its spec changes.
+        sparse: most objects have no values, and an object without values gains one only if its spec changes.
         of_metadata: the values depend only on the object's metadata.
         """
         if name in self._indexes:
@@ -266,7 +267,8 @@ class ObjectCache(Generic[ObjectT_co]):
     def put(self, key: Key, new: ObjectT_co | None, stored: bytes = b"", revision: int = 0) -> int:
         """Stores an object's new state, or removes the object if `new` is None.
 
-        Returns the parts that may have changed, as a mask of METADATA, SPEC and STATUS.
+        `stored` is `new` in the serialized form that the store has, and `revision` is the store's revision at
+        this change. Returns the parts that may have changed, as a mask of METADATA, SPEC and STATUS.
         """
         if new is None:
             self._remove(key)

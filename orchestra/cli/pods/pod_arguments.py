@@ -94,7 +94,7 @@ async def no_pods_error(client: "Client", obj: ApiObject, argument: str) -> Orch
         from orchestra.client.proxy_target import service_slices
 
         with suppress(Forbidden):
-            # The nodes hold the connections to a Service while its workload sleeps. The Service's
+            # While a Service's workload sleeps, the nodes keep new connections to it waiting. The Service's
             # EndpointSlices show whether they do.
             if are_connections_held(await service_slices(client, obj.metadata.namespace, obj.metadata.name)):
                 return OrchestraError(f"{message}: they sleep, and wake at a connection")

@@ -125,7 +125,7 @@ class AgentHub:
     ) -> None:
         self.informers = informers
         self.liveness = liveness
-        # Until start(), no agent can connect and none counts as missing.
+        # `opened_ns` is the time since which agents can connect. While it is None, none counts as missing.
         liveness.opened_ns = None
         # The wall time at which the store was last restored from a backup, or None. The control plane sets it
         # before start().
@@ -192,6 +192,7 @@ class AgentHub:
         if self._unsubscribe is None:
             self._feed.start()
             self.resources.start()
+            # With `replays=False`, the handler is not called for the Nodes that are already cached.
             self._unsubscribe = self._nodes.subscribe(self._node_changed, replays=False)
 
     def start(self) -> None:
@@ -273,7 +274,8 @@ class AgentHub:
 
         `relay` is the name of the master that relays the stream, or "" if the agent is connected directly.
         """
-        # An agent that authenticates with a node certificate has only a node's rights (`is_restricted`).
+        # An agent that authenticates with a node certificate has only a node's rights. Other modules get this
+        # flag as `is_restricted`.
         has_certificate = bool(CALLER.get().user.node)
         opened = await self._open(
             await _first_message(requests), self._objects.clock.wall_ns(), has_certificate
@@ -283,7 +285,8 @@ class AgentHub:
             return
         session, register = opened
         session.relay = relay
-        # The origin describes the agent's own connection to this master, which a relayed session lacks.
+        # The origin is the agent's own connection to this master, whose keepalive follows the pace. A relayed
+        # session has none.
         session.origin = context.origin() if context is not None and not relay else None
         try:
             async with session:
@@ -390,6 +393,7 @@ class AgentHub:
             await report_ignored_labels(self._objects, self._recorder, node, ignored_labels)
         if why := await self._pod_cidrs.assign(register):
             log.warning("node waits for a pod range", node=node, why=why)
+            # Sends the agent the reason why its node has no pod CIDRs yet.
             explain_wait = partial(self._feed.network.explain_wait, node)
             explain_wait(why)
             session.tasks.start("ranges", lambda: self._pod_cidrs.assign_later(register, explain_wait))
@@ -406,10 +410,12 @@ class AgentHub:
         keeps_pods = self._receipts.is_valid(register)
         self.resources.session_opened(session, register)
         routes = self.routes.snapshot(node)
+        # Queues the NetworkPolicies that the node's pods need.
         self._feed.policies.send_all(node)
         snapshot = self._feed.snapshot(node, keeps_pods=keeps_pods)
         for key, update in restore_notice.items():
             session.outbox.push_ahead(key, update)
+        # KEEPS_PODS is the update that tells the agent to keep the pods that it has.
         keep_pods_notice = KEEPS_PODS if keeps_pods else {}
         # After a restore, the agent may not resume from its bookmark, and is sent all shared objects.
         session.outbox.begin({**snapshot, **keep_pods_notice, **routes}, may_resume=not restore_notice)
@@ -439,7 +445,10 @@ class AgentHub:
             log.warning("an agent's last reports were not written in time", node=session.node)
 
     def _close_session(self, session: AgentSession, has_tls: bool) -> None:
-        """Cleans up after a session, and decides whether its node counts as lost now or after a wait."""
+        """Cleans up after a session, and decides whether its node counts as lost now or after a wait.
+
+        `has_tls` is whether the agent has a node certificate. Its spawner then gets time for a TLS handshake.
+        """
         node = session.node
         session.registration_slot.release()
         session.outbox.close(None)
@@ -457,11 +466,12 @@ class AgentHub:
                 # The agent has already opened a newer session, or the stream broke at a relaying master.
                 self._crash_detector.expect_reconnect(node, session.instance, now_ns)
             elif session.attended and session.restarting_seconds is None:
-                # The agent announced no restart. "Attended" means that its spawner will call if it has died.
+                # The agent announced no restart. `attended` means that if the agent dies, its spawner calls
+                # Vouch or Attend.
                 self._crash_detector.stream_broke(node, session.instance, now_ns, has_tls=has_tls)
             else:
                 self.liveness.disconnected(node, session.restarting_seconds, now_ns, session.instance)
-                # The agent's Goodbye says whether its spawner will call during the restart.
+                # The agent's last message, Goodbye, says whether its spawner calls Attend during the restart.
                 if session.spawner_calls:
                     self._crash_detector.expect_attend_call(node, session.instance, now_ns)
         if session.restarting_seconds is not None:

@@ -2,11 +2,12 @@
 
 An "application" is a top-level workload, or a pod without one. The ClusterIndex has an entry for each node,
 application and claim, with a `PodRow` for each of its pods: the few fields that the overview needs. Each card
-is built from an entry when `overview.py` first needs it, and is shared by all callers until the entry
-changes.
+is built from an entry when `overview.py` first needs it, and is shared by all users of the dashboard until
+the entry changes.
 
-The `health` of an entry or a pod begins with its state, and a short status text such as "3 of 4 ready". An
-`ObjectName` identifies an object. Its `key` is a string for that, and its `ref` is a protobuf message.
+The `health` of an entry or a pod is a tuple that begins with its state, and a short status text such as "3 of
+4 ready". An `ObjectName` identifies an object. Its `key` is a string for that, and its `ref` is a protobuf
+message.
 """
 
 import heapq
@@ -98,11 +99,13 @@ def fill_application(index: ClusterIndex, name: ObjectName, entry: IndexEntry, c
     for (_, pod), row in _pods_to_show(entry.pods):
         shown = _add_pod(card, pod, row)
         shown.node = row.node
+        # `row.revision` is the value of the pod's revision hash label.
         shown.outdated = bool(current) and row.revision != current
     if entry.addresses is None:
         services = index.informers.of(kinds.SERVICE).list(name.namespace)
         ingresses = index.informers.of(kinds.INGRESS).list(name.namespace)
         labels = _pod_labels(index, obj, entry)
+        # `gateway_urls` is a function that returns the URLs at which Gateways lead to given Services.
         entry.addresses = addresses_for(labels, services, ingresses, index.gateway_urls)
     # `built_in` has the addresses from Ingresses and Services, and `of_gateways` the URLs from Gateways.
     card.addresses.extend(entry.addresses.built_in)
@@ -121,8 +124,8 @@ def _pod_labels(
 
 def _current_revision(index: ClusterIndex, obj: ApiObject) -> str:
     """Returns the revision hash that a workload's up-to-date pods have as a label, or "" if it is unknown."""
-    # The index BY_CONTROLLER finds objects by the uid of their controlling owner. HASH_LABEL is the label
-    # pod-template-hash.
+    # BY_CONTROLLER names the informers' lookup of objects by the uid of their controlling owner. HASH_LABEL
+    # is the label pod-template-hash.
     uid = obj.metadata.uid
     if isinstance(obj, apps.StatefulSet):
         return obj.status.updateRevision

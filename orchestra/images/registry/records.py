@@ -7,7 +7,8 @@ a record. The registry's garbage collector removes the blobs and manifests that 
 marks them, by setting `unused_since` to the current time, and removes them if they are unused a day later.
 
 Writes are optimistic transactions that are retried after a conflict. Every removal of a blob or manifest also
-writes REMOVALS_KEY, so that one comparison shows that the records which a writer has read still exist.
+writes the key REMOVALS_KEY. So if that key is unchanged, all records which a writer has read still exist.
+A record's `kind` is BLOBS, MANIFESTS or TAGS.
 """
 
 import asyncio
@@ -42,7 +43,7 @@ _CONFLICT_MESSAGE: Final = "others keep changing this repository: try again"
 
 
 def parts_of(repository: str, manifest: Manifest | Index) -> list[tuple[bytes, Descriptor]]:
-    """Returns the descriptors that a manifest or an index points to, each with the key of its record."""
+    """Returns the descriptors in a manifest or an OCI image index, each with the store key of its record."""
     if isinstance(manifest, Index):
         kind = MANIFESTS
         parts = manifest.manifests

@@ -29,8 +29,8 @@ Column = apiextensions.CustomResourceColumnDefinition
 # A column with a longer JSONPath stays empty. Columns after the first COLUMNS_MAX are omitted.
 PATH_CHARS_MAX: Final = 1024
 COLUMNS_MAX: Final = 256
-# The JSONPath searches of one row may visit this many values per column, plus four per byte of the object.
-# Each visit is a "step". The second part is at most _STEPS_MAX.
+# The JSONPath searches of one row may together take _STEPS_PER_COLUMN steps per column, plus four per byte of
+# the object. A "step" is the visit of one value. The steps for the object's size are at most _STEPS_MAX.
 _STEPS_PER_COLUMN: Final = 16
 _STEPS_MAX: Final = 50_000
 # Once a row's text exceeds the size of its object by this much, the remaining cells stay empty.

@@ -62,7 +62,7 @@ class IngressClassStrategy(Strategy[networking.IngressClass]):
         return [obj.metadata.name, obj.spec.controller, parameters, age(obj.metadata, now_ns)]
 
     def describe(self, out: Description, obj: networking.IngressClass, related: Sequence[ApiObject]) -> None:
-        """Writes the text of the `describe` command. An IngressClass asks for no `related` objects."""
+        """Writes the text of the `describe` command. It shows no other objects, so `related` is unused."""
         out.metadata(obj.metadata)
         out.field("Controller", obj.spec.controller)
         if obj.spec.HasField("parameters"):

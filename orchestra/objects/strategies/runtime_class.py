@@ -56,7 +56,7 @@ class RuntimeClassStrategy(Strategy[node.RuntimeClass]):
         errors.check("handler", obj.handler, names.dns_label)
         validate_resource_list(errors, obj.overhead.podFixed, "overhead.podFixed")
         validate_labels(errors, obj.scheduling.nodeSelector, "scheduling.nodeSelector")
-        # Kubernetes repeats the field's name in the paths of these errors.
+        # Kubernetes reports these errors at paths such as scheduling.tolerations.tolerations[0].
         toleration_errors = errors.with_kubernetes_path("scheduling", "scheduling.tolerations")
         validate_tolerations(toleration_errors, obj.scheduling, "scheduling")
         seen = set[tuple[str, ...]]()

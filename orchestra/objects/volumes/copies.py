@@ -102,17 +102,19 @@ class Task:
     problem: str = ""
     # A description of the copied data, for the final message.
     summary: str = ""
-    # A move also moves the other volumes of this volume's pods, and all go through the stages together. While
-    # this volume waits for the others, this is the stage whose copying it has finished. Otherwise it is "".
+    # A move also moves the other volumes of this volume's pods, and all go through the stages together. This
+    # equals `stage` once this volume's data has been copied in that stage, so that it has only the other
+    # volumes to wait for. Otherwise it is "".
     ready: str = ""
 
 
 @dataclass(slots=True)
 class Cleanup:
-    """A clean-up that a node still has to do: remove folders, or turn its outdated data into a copy.
+    """A clean-up that a node still has to do: remove folders, or keep the volume's outdated data.
 
-    `keep` describes that copy. If `remove` is set too, `keep` describes data that an interrupted INSTALLING
-    stage may have set aside. It is recorded as a snapshot if it exists.
+    With only `keep`, the node renames its folder with the volume's data to `keep.folder`, and `keep` is then
+    recorded as a snapshot or as the replica. If `remove` is set too, `keep` describes data that an
+    interrupted INSTALLING stage may have set aside. It is recorded as a snapshot if its folder exists.
     """
 
     node: str
@@ -141,7 +143,7 @@ class Copies:
     ended: TaskOutcome | None = None
     snapshots: list[Copy] = field(default_factory=list)
     replica: Copy | None = None
-    # The node to which the next replica is copied.
+    # The node to which the data is copied at the next update of the replica. `replica.node` can differ.
     replica_node: str = ""
     # Why the last attempt to update the replica failed, or "".
     problem: str = ""
@@ -199,7 +201,8 @@ def read_copies(volume: storage.PersistentVolume) -> Copies:
 def write_copies(volume: storage.PersistentVolume, copies: Copies) -> None:
     """Stores the record in the volume, and updates the annotations HOLD and COPY_NODES to match it.
 
-    HOLD has the reason for the hold, and COPY_NODES lists the other nodes that may have files of the volume.
+    HOLD has the reason for the hold. COPY_NODES lists the nodes that may have files of the volume, except the
+    node that the volume is on.
     """
     annotations = volume.metadata.annotations
     was_held = _hold_reason(read_copies(volume).task)
@@ -210,6 +213,7 @@ def write_copies(volume: storage.PersistentVolume, copies: Copies) -> None:
     annotations[COPIES] = json.dumps(fields)
     # `node_of` returns the node with the volume's home folder.
     values = {volumes.COPY_NODES: ",".join(sorted(copies.nodes() - {volumes.node_of(volume)}))}
+    # Without a task that holds the volume, before or after this write, HOLD is left as it is.
     if was_held or _hold_reason(copies.task):
         values[volumes.HOLD] = _hold_reason(copies.task)
     for name, value in values.items():

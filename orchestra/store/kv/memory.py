@@ -38,7 +38,7 @@ class MemoryStore(LocalStore):
         return await self._log.leases.expire_due()
 
     async def run(self) -> None:
-        """Ends leases as they expire, until cancelled, as a member does."""
+        """Ends leases as they expire, until cancelled."""
         await self._log.leases.run()
 
     async def close(self) -> None:
@@ -85,6 +85,6 @@ class _ImmediateLog:
             raise StoreUnavailable("the store is closed")
 
     async def keep_alive(self, lease: int) -> int:
-        """Renews the lease. Raises: LeaseNotFound."""
+        """Renews the lease, and returns its time to live in seconds. Raises: LeaseNotFound."""
         await self.read_barrier()
         return await self.leases.keep_alive(lease)

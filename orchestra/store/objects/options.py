@@ -42,8 +42,8 @@ class WriteOptions:
     # admission treats them as if they existed.
     planned: tuple[Any, ...] = ()
     # Keys of annotations that Orchestra adds and hides from this client, unless the client has written them.
-    # An update that lacks such an annotation does not remove it. Only Terraform has any hidden, because they
-    # would show up as changes in its plans.
+    # An update that lacks such an annotation does not remove it. The tuple is empty unless the client is
+    # Terraform, in whose plans the annotations would show up as changes.
     hidden_annotations: tuple[str, ...] = ()
 
     def planned_object(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:

@@ -24,9 +24,9 @@ class MemberIdentity:
     cluster_id: str
     member_id: str
     name: str
-    # The position in the group's Raft log after which this member's own log first began. Its index is 0
-    # unless the member was restored from a backup, and such a member cannot start without a snapshot. The
-    # caller encodes the position.
+    # An encoded `raft.SnapshotMark`: the index and term of the Raft log entry after which this member's own
+    # log first began, and the group's members at that entry. The index is 0 unless the member was restored
+    # from a backup, and a restored member cannot start without a snapshot.
     beginning: bytes = b""
 
     def header(self, magic: bytes, first_index: int) -> FileHeader:

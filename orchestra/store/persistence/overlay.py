@@ -48,6 +48,7 @@ class OverlayDisk(SystemDisk):
         return _FileInMemory(self, content, 0)
 
     def append(self, path: Path, offset: int) -> WritableFile:
+        """Opens an existing file to write from an offset on."""
         content = self._files.get(path)
         if content is None:
             content = self._files[path] = bytearray(self.read(path))
@@ -114,6 +115,7 @@ class _FileInMemory:
         self._offset += len(data)
 
     def allocate(self, size: int) -> None:
+        """Extends the file with zeros to this size. The write position does not change."""
         self._content.extend(bytes(max(size - len(self._content), 0)))
 
     def sync(self) -> None:

@@ -57,7 +57,10 @@ def query_of(options: api.LogOptions, wall_ns: int, *, tty: bool = False) -> Log
 
 
 def position_text(run: int, position: LogPosition, since: str) -> str:
-    """Formats a position for clients. `since` is the first query's start time, kept when resuming."""
+    """Formats a position for clients: the run, the log file's inode, the byte offset in it, and `since`.
+
+    `since` is the timestamp before which the client wants no lines, or "". A resumed query keeps it.
+    """
     return f"{run}/{position.inode}/{position.offset}/{since}"
 
 
@@ -93,9 +96,9 @@ async def push_log(call: Call, request: wire.OpenLog, worker: PodWorker) -> None
     """Sends a container's log, as fast as the client reads. Raises: LogFailure."""
     state = _state_of(worker, request.options.container)
     name = state.plan.name
-    # The offset is a run's number minus the number in the name of its log file. It is 1 in the node's shared
-    # log folder, where log shippers read the name as the restart count, and 0 elsewhere. `runs_of` lists the
-    # numbers in the file names.
+    # `runs_of` lists the numbers in the names of the log files, and adding `log_offset` gives the runs. It is
+    # 1 if the pod's log folder is a symlink into the node's log folder, where log shippers read a file's name
+    # as the restart count, which starts at 0. Otherwise it is 0.
     offset = worker.directory.log_offset
     runs = [number + offset for number in runs_of(worker.directory.logs / name)]
     # A run that is still starting has no log yet, so the previous run's log is the newest.

@@ -11,7 +11,7 @@ the last chunk it was sent.
 
 An agent presents its position to the leader of its next session as a *bookmark*, which any master can read. A
 bookmark has a store revision, from which a master finds the newer objects and removals. It also has a digest
-of all objects, for a master that has not been watching the store since that revision.
+of the objects, for a master that has not been watching the store since that revision.
 
 A pod must not reach its node before the changed Services of its namespace. So unsealed changes can be sent
 early, as *previews*. The *scope* of a change names the pods that it must precede: a namespace, or ALL_PODS.
@@ -24,8 +24,8 @@ from typing import Final, NamedTuple
 
 from orchestra.control.agents.delivery.shared_chunks import Chunk, SharedEntry, TablePosition
 
-# The revision for an object that has none in the store. It is newer than any bookmark, so the object is sent
-# in every new session.
+# The revision given to image tags and to the cluster's network settings, which have no resourceVersion. It is
+# newer than any bookmark, so they are sent in every new session. The digest does not cover them.
 ALWAYS_NEW: Final = 1 << 62
 # The scope of an object that must precede the pods of all namespaces.
 ALL_PODS: Final = ""
@@ -53,12 +53,14 @@ def _hash(data: bytes) -> bytes:
 class SharedTable:
     """Holds the encoded update of each shared object.
 
-    It keeps at most two entries for each object, REMOVALS_MAX removals, and CHUNKS_MAX chunks of changes.
+    It keeps at most two entries for each object (as of the last seal, and an unsealed change), REMOVALS_MAX
+    removals, and CHUNKS_MAX chunks of changes.
     """
 
     def __init__(self) -> None:
         self.position = TablePosition(number=0, revision=0, digest=0, drain_version=0)
-        # The id of the store's cluster, within which revisions can be compared. Empty if it has none.
+        # The id of the cluster, within which revisions can be compared. The control plane sets it. While it
+        # is empty, a bookmark's revision is not used.
         self.cluster = ""
         # How many changes there have been since the last seal.
         self.unsealed_count = 0
@@ -70,11 +72,12 @@ class SharedTable:
         # The existing objects and the removed objects (oldest first) as of the last seal. No key is in both.
         self._existing: dict[Hashable, SharedEntry] = {}
         self._removed: OrderedDict[Hashable, SharedEntry] = OrderedDict()
-        # The XOR of the hashes of all objects, sealed or not.
+        # The XOR of the hashes of all objects, sealed or not, except those with the revision ALWAYS_NEW.
         self._digest = 0
         # No removal after this revision has been dropped from `_removed`.
         self._removals_kept_after = 0
-        # The informers have delivered every removal after this revision. Earlier ones may have been missed.
+        # The informers of the shared objects have delivered every removal after this revision. Earlier ones
+        # may have been missed.
         self._removals_seen_after = 0
         self._recent: deque[Chunk] = deque(maxlen=CHUNKS_MAX)
         # A cached chunk with all objects, for new agents. It is kept while `_recent` has all later chunks.
@@ -166,7 +169,7 @@ class SharedTable:
         revision = int.from_bytes(rest[:_REVISION_BYTES])
         digest = rest[_REVISION_BYTES:]
         if digest == self.position.digest.to_bytes(_DIGEST_BYTES):
-            # The agent lacks at most the objects that the digest does not cover.
+            # The agent lacks at most the objects with the revision ALWAYS_NEW.
             return InitialChunks([self._newer_than(ALWAYS_NEW - 1)], is_resumed=True)
         is_comparable = self.cluster and cluster == _hash(self.cluster.encode())
         oldest = max(self._removals_seen_after, self._removals_kept_after)

@@ -1,4 +1,4 @@
-"""Carries the HTTP routes of Ingresses and Gateways to the agents, and reports on them back.
+"""Sends the HTTP routes of Ingresses and Gateways to the agents, and keeps their proxies' status reports.
 
 It runs on the leader (the master that runs the controllers). The agents configure their nodes' reverse
 proxies with the routes, and send each proxy's status as a ProxyReport. A *session* is one agent's connection,
@@ -6,8 +6,8 @@ and begins with a *snapshot*: the complete state that the agent needs.
 
 `control/edge` translates the objects into one *model* of routes, which it splits into *pieces* that can be
 updated separately. `RouteFeed` handles pieces and reports only as encoded bytes, so that a master without
-routes never imports `control/edge`. The server of the sessions owns it, and `control/edge` sets its
-callbacks.
+routes never imports `control/edge`. `hub.AgentHub`, which serves the sessions, owns the `RouteFeed`, and
+`control/edge` sets its callbacks.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ def _pending(*, removed: bool) -> bytes:
 
 
 # Encoded updates, by their keys in an agent's outbox (its send queue). _PENDING makes the agent keep its
-# current routes for now. _COMPLETE ends the complete list of routes.
+# current routes for now. _COMPLETE follows the last piece, and tells the agent that it has them all.
 _PENDING: Final[Mapping[Hashable, bytes]] = {"routes pending": _pending(removed=False)}
 _COMPLETE: Final[Mapping[Hashable, bytes]] = {"routes complete": _pending(removed=True)}
 
@@ -36,7 +36,7 @@ class RouteFeed:
 
     def __init__(self, sessions: SessionTable) -> None:
         self._sessions = sessions
-        # Set while the model is complete. It is cleared while a new leader builds the model.
+        # Set while the model is complete. On a new leader, `control/edge` clears it while building the model.
         self.completed = asyncio.Event()
         self.completed.set()
         # Returns the encoded updates of all pieces that a node needs, by their outbox keys.

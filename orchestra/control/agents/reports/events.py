@@ -29,15 +29,16 @@ def record_events(
     is_own_pod: Callable[[str, str], bool],
     owner_of_address: Callable[[str], TrafficEndpoint | None],
 ) -> None:
-    """Records an agent's events about its own pods, its own node and Services; others are ignored.
+    """Records an agent's events about its own pods, its own node or any Service; others are ignored.
 
-    `is_own_pod` takes a pod's namespace and name. `owner_of_address` returns the pod or other peer that has
-    an IP address. It is used to add that peer's name to an event about packets that a NetworkPolicy has
-    dropped.
+    `is_own_pod` takes a pod's namespace and name. `owner_of_address` returns the pod, or the node's ingress
+    proxy or DNS server, that has an IP address. It is used to add the owner's name to an event about packets
+    that a NetworkPolicy has dropped.
     """
     for event in report.events[:EVENTS_MAX]:
         involved = event.involvedObject
         kind = kind_for(involved.apiVersion or "v1", involved.kind)
+        # `subject` is an otherwise empty object that only names the event's object for the recorder.
         if kind is POD and is_own_pod(involved.namespace, involved.name):
             subject: ApiObject = core.Pod()
             subject.metadata.namespace = involved.namespace

@@ -1,8 +1,8 @@
 """Tracks which nodes can serve which images of the masters' registry, so that nodes can pull from each other.
 
-The table lives only in the memory of the leader, the master to which all agents connect. Their reports fill
-it, and the gRPC call FindImage reads it for a node that wants to pull an image. An image is identified as
-REPOSITORY@DIGEST.
+The table lives only in the memory of the leader, the master that serves all agents (the nodes' daemons).
+Their reports fill it, and the gRPC call FindImage reads it for a node that wants to pull an image. An image
+is identified as REPOSITORY@DIGEST, and a report lists the images that its node serves in `shared`.
 """
 
 import ipaddress
@@ -61,6 +61,7 @@ def _url(report: agent.ImageReport) -> str:
 
     The URL is built from checked parts, because a node must not make others request a path of its choice.
     """
+    # "%" would begin the zone of an IPv6 address, for which `ip_address` accepts almost any text.
     if not _SECRET.fullmatch(report.secret) or not 0 < report.port < 1 << 16 or "%" in report.address:
         return ""
     try:

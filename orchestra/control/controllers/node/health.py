@@ -1,7 +1,7 @@
 """Tracks which nodes are lost, for the node lifecycle and taint eviction controllers.
 
-A node is *lost* when its agent (the node daemon, like the kubelet) is not connected to "the master", and no
-grace period applies. Here that means the leading control plane server, which runs the controllers. A
+"The master" here is the leading control plane server, which runs the controllers. A node is *lost* when its
+agent (the node daemon, like the kubelet) is not connected to the master, and no grace period applies. A
 *disruption* is a period in which most nodes (partial) or all nodes (full) are lost. The master or the network
 is then the likely cause, so eviction slows down to one node per interval.
 """
@@ -16,9 +16,10 @@ from orchestra.store.informer import Informer
 
 log = get_logger("controllers.node")
 
-# Each newly connected agent restarts the startup grace of the agents that are still missing. In total, the
-# start can move by GRACE_EXTENSIONS_MAX grace periods, plus one for every NODES_PER_EXTENSION nodes. Large
-# clusters need that, because a master may accept only ten agents a second if each needs its full state.
+# Each newly connected agent restarts the startup grace of the agents that are still missing. In total, this
+# delays their deadline by at most GRACE_EXTENSIONS_MAX grace periods, plus one for every NODES_PER_EXTENSION
+# nodes. Large clusters need that, because a master may accept only ten agents a second if each needs its full
+# state.
 GRACE_EXTENSIONS_MAX = 5
 NODES_PER_EXTENSION = 50
 
@@ -79,8 +80,8 @@ class NodeHealth:
 
         For LOST, it is when the node was lost. For AWAITED (not connected since the master started) and
         RESTARTING (disconnected for an announced restart), it is the deadline for connecting. For
-        SHUTTING_DOWN (the machine has announced its shutdown), it is when the node's critical pods are
-        evicted. For CONNECTED, it is None.
+        SHUTTING_DOWN (the machine has announced its shutdown), it is when even the pods with the priority
+        system-cluster-critical or higher are evicted. For CONNECTED, it is None.
         """
         connection = self._liveness.state(name)
         if connection is None:
@@ -111,7 +112,9 @@ class NodeHealth:
         lost = len(self._lost)
         before = self.disruption
         self.disruption = disruption_of(total, lost)
-        # No eviction should be overdue when a disruption begins, or when the first nodes return.
+        # The lost nodes are evicted one per interval, counted from `_disrupted_since_ns`. The count starts
+        # when a disruption begins, and again when the first nodes return from a full one. Otherwise many
+        # evictions would be due at once.
         if before is Disruption.NONE or (before, self.disruption) == (Disruption.FULL, Disruption.PARTIAL):
             self._disrupted_since_ns = now_ns
         if before is self.disruption:

@@ -1,7 +1,8 @@
 """Passes reports about the use of Services to the scale-to-zero controller, on the leading master.
 
 A use *wakes* a workload that was scaled to zero, and keeps a running one from being scaled down. Uses are
-reported by the agents, which hold the connections, and by the API when it proxies a request or a stream.
+reported by the agents, whose nodes keep a client's connection to such a workload's Service waiting, and by
+the API when it proxies a request or a stream.
 
 The leading master is the one that runs the controllers. Its *hub* (`orchestra.control.agents.hub`) serves the
 sessions (gRPC streams) of the nodes' agents, and sends them *updates*: the changes of objects such as
@@ -65,6 +66,8 @@ class ServiceUse:
 
     def using_pod(self, pod: core.Pod) -> AbstractContextManager[None]:
         """Keeps a pod's workload awake while the block runs."""
+        # `entry.workload` is the workload that controls the pod, directly or through a ReplicaSet. There is
+        # an entry only if that workload uses scale to zero.
         entry = None if self._scale_to_zero_index is None else self._scale_to_zero_index.owner_of_pod(pod)
         return nullcontext() if entry is None else self.using(entry.workload.metadata.uid)
 

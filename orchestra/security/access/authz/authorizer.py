@@ -4,7 +4,8 @@
 up objects such as ServiceAccounts and Namespaces.
 
 `Attributes` describes a request by its verb, API group, resource, namespace and name. A "subject key" has the
-form NAMESPACE/KIND/NAME, and stands for a user or a group in the index of bindings.
+form NAMESPACE/KIND/NAME, and stands for a user or a group in the index of bindings. NAMESPACE is that of the
+binding, and is empty for a ClusterRoleBinding. KIND is User (also for a ServiceAccount) or Group.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -78,6 +79,7 @@ class CachingAuthorizer:
 
     async def catch_up(self) -> None:
         """Waits until the caches have every write so far. Raises: StoreUnavailable, DeadlineExceeded."""
+        # The store is read only to learn its current revision.
         revision = (await self._objects.store.range(Range(b"/", count_only=True))).revision
         for cache in tuple(self._caches.values()):
             await cache.wait_revision(revision)
@@ -93,7 +95,10 @@ class CachingAuthorizer:
         )
 
     def reason(self, user: User, attributes: Attributes) -> str:
-        """Describes the first binding that allows a request, in Kubernetes' words; "" if none is needed."""
+        """Describes the first binding that allows a request, in Kubernetes' words.
+
+        Returns "" for a superuser, for a node's agent, and if no binding allows the request.
+        """
         # `user.node` is the node's name if the user is a node's agent.
         if user.is_superuser or user.node:
             return ""
@@ -158,6 +163,7 @@ class CachingAuthorizer:
     def role_of(self, binding: "RoleBindingLike") -> "RoleLike | None":
         """Returns the role that a binding grants, or None if it does not exist."""
         kind: Kind[RoleLike] = ROLE if binding.roleRef.kind == ROLE.kind else CLUSTER_ROLE
+        # The cache of a cluster-scoped kind ignores the namespace.
         return self.cache(kind).get(binding.metadata.namespace, binding.roleRef.name)
 
     def _is_bound(self, node: str, attributes: Attributes) -> bool:

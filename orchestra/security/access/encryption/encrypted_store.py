@@ -5,8 +5,9 @@ resources that `orchestra cluster encrypt` has added. The master's `ObjectStore`
 
 An encrypted value consists of `_MARKER`, the number of the encryption key in two bytes, and the ciphertext.
 So a master can decrypt a value even before it learns that the resource is encrypted. The encryption keys are
-in the keyring (the cluster's secret keys), and new values use the newest one. `Trust` is the cluster's record
-of its security settings. `seal` and `unseal` encrypt and decrypt, with the store key as associated data.
+the list `secret_keys` in the cluster's keyring, and new values use the newest one. `seal` and `unseal`
+encrypt and decrypt, with the store key as associated data. `Trust` is the cluster's record of its security
+settings, and `Trust.encrypted` lists the resources that are encrypted in addition to Secrets.
 
 `MasterKeys` holds the newest `Trust` and keyring that this master has seen. `Trust.version` grows with each
 change. `Trust.stage` is the cluster's progress from no authentication to full security, which `orchestra
@@ -89,7 +90,8 @@ class EncryptedStore:
         self.lease_keep_alive = store.lease_keep_alive
         self.compact = store.compact
         # The key prefixes of all encrypted resources, and the length of `Trust.encrypted` when they were
-        # computed. That list only grows, so its length shows whether they are current.
+        # computed. That list only grows, so its length shows whether they are current. An empty `Trust` gives
+        # the prefix of Secrets alone.
         self._encrypted_prefixes = encrypted_resources.prefixes(pb.Trust())
         self._resource_count = 0
 
@@ -99,7 +101,7 @@ class EncryptedStore:
         return self._store.revision
 
     def encrypts(self, kind: Kind) -> bool:
-        """Whether a kind is configured for encryption. Without a keyring, it is still stored unencrypted."""
+        """Whether a kind is configured for encryption, even if the stage MOVING has not been reached yet."""
         return kind.prefix.encode().startswith(self._prefixes())
 
     def _prefixes(self) -> tuple[bytes, ...]:

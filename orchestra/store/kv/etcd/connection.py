@@ -96,7 +96,8 @@ class EtcdConnection:
         self.login = EtcdLogin(access)
         tls = _tls(access)
         self._endpoints = [EtcdEndpoint(address, self.login, tls) for address in addresses]
-        # The index of the member in use. It starts at random, to spread the masters over the members.
+        # The index of the member in use. It starts at random, so that Orchestra's masters (control plane
+        # servers), which each have an EtcdConnection, do not all use the same member.
         self._current = self.rng.randrange(len(addresses))
 
     @property
@@ -111,7 +112,8 @@ class EtcdConnection:
         """
         if len(self._endpoints) > 1 and not self.endpoint.channel.is_connected:
             candidates = [*self._endpoints[self._current :], *self._endpoints[: self._current]]
-            # `connected` is a coroutine function that returns once its channel is connected.
+            # `connected` is a coroutine function that returns once its channel is connected. `winner` is the
+            # index of the first to do so.
             attempts = [endpoint.channel.connected for endpoint in candidates]
             try:
                 async with asyncio.timeout(ATTEMPT_SECONDS):
@@ -183,8 +185,8 @@ class EtcdConnection:
                 # Try every member once without a pause, and then back off.
                 wait_seconds = 0.0 if tried < len(self._endpoints) else backoff.next_ms() / 1000
                 too_late = loop.time() + wait_seconds >= deadline
-                # The last attempt may time out before it connects, so that `sent` is false. An earlier error
-                # then explains more.
+                # `error.sent` is false if etcd has certainly not processed the request, as when the last
+                # attempt times out before it connects. An earlier error explains more than that timeout.
                 if failure is None or error.sent or error.code is not Code.DEADLINE_EXCEEDED:
                     failure = store_error(error, endpoint.address, request)
                 # If the login failed, the request itself was never sent.

@@ -95,9 +95,9 @@ class ReadQueue:
         return min((readers[0].deadline for readers in groups if readers), default=None)
 
     def add(self) -> asyncio.Future[None]:
-        """Queues a read. The future completes when this member has applied every write answered before.
+        """Queues a read. Raises: StoreUnavailable.
 
-        Raises: StoreUnavailable.
+        The future completes when this member has applied every write that had succeeded before this call.
         """
         if len(self._new) + len(self._requested) >= MAX_WAITING:
             raise StoreUnavailable("too many reads are waiting: retry in a moment")
@@ -159,7 +159,7 @@ class ReadQueue:
         return since if index > self.applied_index else self._unanswered_since
 
     def _dequeue(self, count: int) -> list[_Reader]:
-        """Removes and returns the oldest reads of `_requested`, and forgets requests that serve no other."""
+        """Removes and returns the oldest reads of `_requested`, and forgets requests with no read left."""
         readers, self._requested = self._requested[:count], self._requested[count:]
         self._dequeued_count += count
         self._requests = {

@@ -2,6 +2,8 @@
 
     <the cgroup in which the agent was started>/orchestra-NODE/POD/CONTAINER.RUN
 
+This code runs in the spawner, the process that starts containers for the agent (the node's daemon).
+
 NODE is the node's tag (a random number), POD is a uid, and RUN numbers a container's restarts. cgroup v2 has
 one hierarchy; v1 has one for each controller, with the same names in all. Because the node's cgroup is below
 the agent's, the agent's limits apply to pods too. But v2 forbids children with limits below a cgroup that has
@@ -27,7 +29,7 @@ from orchestra_agent.runtime.spawner.control_groups.cgroup_view import Hierarchi
 from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.state import Serializable
 
-# This replaces `typing.TYPE_CHECKING`, so that the spawner (the containers' parent process) stays small.
+# This replaces `typing.TYPE_CHECKING`, so that the spawner's process stays small.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import ClassVar, Self
@@ -37,7 +39,8 @@ if TYPE_CHECKING:
 # The period of the CPU quota, and the kernel's smallest quota.
 _PERIOD_US = 100_000
 _QUOTA_US_MIN = 1000
-# The cgroup in the devices controller that containers with the default rules may share. No pod has this name.
+# The cgroup in the devices controller that containers may share if they are allowed exactly the devices in
+# `device_rules.DEFAULT`. No pod has this name.
 _DEFAULT_DEVICES = "default.rules"
 # The range of cpu.shares.
 _SHARES_MIN = 2
@@ -89,8 +92,8 @@ class Cgroups(Serializable):
         self._devices = ""
         # The groups of the containers that share the cgroup _DEFAULT_DEVICES in that controller.
         self._share_devices: set[str] = set()
-        # All hierarchies of the machine, including those that enforce no limits, such as cpuset. Some
-        # containers get a cgroup in those too.
+        # All hierarchies of the machine, including those that enforce no limits, such as cpuset. A container
+        # gets a cgroup in those too if it could write there, or must not see the agent's cgroup.
         self.hierarchies = Hierarchies()
 
     @classmethod
@@ -147,7 +150,8 @@ class Cgroups(Serializable):
 
         `top` is the mount point of the hierarchy, and `own` is the agent's cgroup.
         """
-        # If the agent runs in a container, `top` is not the real root, which is the one without cgroup.type.
+        # Every cgroup except the machine's root cgroup has the file cgroup.type. So if `top` has it, the
+        # agent runs in a container.
         may_use_own = (
             not syscalls.is_host_root() or cgroupfs.is_delegated(own) or os.path.exists(f"{top}/cgroup.type")
         )
@@ -279,7 +283,8 @@ class Cgroups(Serializable):
 
     def _limit_memory(self, path: str, limit: int, group: str) -> None:
         if self.version == 2:
-            # Usage can be above a limit that is in force, which must not block a change of the CPU limit.
+            # Usage is checked only if the limit is lowered. It can be above an unchanged limit too, and that
+            # must not raise an error, which would keep the caller from changing the CPU limit.
             before = cgroupfs.read_number(f"{path}/memory.max")
             is_lowered = limit and (not before or limit < before)
             if is_lowered and cgroupfs.read_number(f"{path}/memory.current") > limit:
@@ -290,7 +295,8 @@ class Cgroups(Serializable):
                 # A pod must not escape its limit by swapping. The node's cgroup may swap.
                 cgroupfs.write_if_exists(f"{path}/memory.swap.max", "0" if limit else "max")
             if "/" in group:
-                # Makes the OOM killer end the whole container, because half of one rarely works.
+                # Only the group of a container has a "/". This makes the OOM killer end the whole container,
+                # because half of one rarely works.
                 cgroupfs.write_if_exists(f"{path}/memory.oom.group", "1")
             return
         with_swap = f"{path}/memory.memsw.limit_in_bytes"
@@ -414,6 +420,7 @@ class Cgroups(Serializable):
 def join(files: Iterable[str], oom_score: int) -> None:
     """Moves this single-threaded process into its cgroup, and sets its OOM score. Raises: OSError."""
     for file in files:
+        # The pid 0 stands for the process that writes it.
         cgroupfs.write(file, "0")
     # Only a privileged process may lower its score. The container can run without that.
     with contextlib.suppress(PermissionError):

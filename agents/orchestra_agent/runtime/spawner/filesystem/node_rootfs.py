@@ -94,23 +94,25 @@ class NodeRootfs(Serializable):
         # A file descriptor of /proc/self/mountinfo, and the host's mount points that containers see.
         self.mountinfo = -1
         self.host_mounts: list[str] = []
-        # Directories below /tmp or /run that stay visible, because Orchestra's own programs run from them.
+        # Directories inside /tmp or /run that stay visible, because Orchestra's own programs run from them.
         self.program_directories: list[str] = []
-        # Whether the node's layer could be created. Otherwise each container covers those paths by mounts.
+        # Whether the node's layer could be created. Otherwise each container mounts something empty over
+        # /tmp, /run, /dev and the directories in `hidden`.
         self.has_node_layer = False
         # Whether writable layers are in memory, because the disk cannot hold them.
         self.upper_in_memory = False
-        # Whether `directory` is a shared mount, so that later mounts in it reach processes forked earlier.
+        # Whether `directory` is a shared mount: see `share`.
         self.is_shared = False
         # The mount options for an overlay of the host's `/`. If such an overlay does not work, they are "",
         # and `why_no_overlay` has the reason.
         self.overlay_options = ""
         self.why_no_overlay = ""
         # The counterparts of `overlay_options` and `upper_in_memory` for images. They can differ, because an
-        # ordinary user can put an image below an overlay, but not `/`.
+        # ordinary user can use an image as a lower layer of an overlay, but not `/`.
         self.image_options = ""
         self.image_upper_in_memory = False
-        # A layer with only /proc, /sys and /dev, for a root that starts empty.
+        # A layer with only /proc, /sys and /dev. Despite its name, it is for a container that has no image,
+        # and sees only selected paths of the host, which are added to an otherwise empty root.
         self.image_layer = ""
         # The lowest layer of each image, which supplies the mount points that the image may lack.
         self.mount_points_layer = ""
@@ -132,7 +134,7 @@ class NodeRootfs(Serializable):
         self = cls(data)
         private = [path for path, _ in PRIVATE_DIRECTORIES]
         self.program_directories = sorted({path for path in programs if _is_below(path, private)})
-        # A directory below /tmp, /run or /dev is hidden anyway, unless it is in a program directory.
+        # A directory inside /tmp, /run or /dev is hidden anyway, unless it is in a program directory.
         covered = [*private, "/dev"]
         self.hidden = sorted(
             path
@@ -162,13 +164,17 @@ class NodeRootfs(Serializable):
         return self
 
     def prepare_images(self) -> None:
-        """Creates the layers for roots that do not consist of the node's `/`, once. Raises: OSError."""
+        """Creates the layers for roots that are not based on the host's `/`. Raises: OSError.
+
+        It runs at the spawner's start, and again after each upgrade, which keeps an existing `image_layer`.
+        """
         try:
             # The layer belongs on the same disk as the images. In an overlay of layers from two file systems,
             # files and directories differ in st_dev.
             self.mount_points_layer = _make_mount_points(f"{self.data_directory}/{MOUNT_POINTS}")
         except OSError:
-            # The disk is full. An error during an upgrade of the spawner would end its running containers.
+            # The disk is full, so the tmpfs is used. Raising the error would make an upgraded spawner fail,
+            # and so end its running containers.
             self.mount_points_layer = _make_mount_points(f"{self.directory}/{MOUNT_POINTS}")
         names = os.listdir(_PROCESSORS) if os.path.isdir(_PROCESSORS) else ()
         throttles = (f"{_PROCESSORS}/{name}/thermal_throttle" for name in names)
@@ -216,7 +222,7 @@ class NodeRootfs(Serializable):
             own_program.path(),
         )
         hidden = tuple(f"{path}/" for path in own)
-        # Only the topmost mounts are listed, because each is bound together with the mounts below it.
+        # A mount inside a listed one is left out, because each is bind-mounted with all mounts inside it.
         visible = list(self.program_directories)
         for path in sorted(each.point for each in mountinfo.read(self.mountinfo)):
             inside = f"{path}/"
@@ -226,6 +232,9 @@ class NodeRootfs(Serializable):
 
     def share(self) -> None:
         """Lets a process that was forked in advance see the mounts that are made for pods later.
+
+        The spawner forks a container's process before the container is requested, to shorten its start, and
+        that process has its own mount namespace.
 
         Source: mount_namespaces(7), "Shared subtrees". Raises: OSError.
         """

@@ -29,7 +29,7 @@ _NODE_MARKS = (1 << 31) - 2 - _COUNTER_RANGE
 
 
 def new_node_tag() -> int:
-    """Returns a random node tag whose mark this process may set, which means below its own hard limit."""
+    """Returns a random node tag whose node mark is below this process's hard limit, and so can be set."""
     hard = resource.getrlimit(RLIMIT_LOCKS)[1]
     top = 1 << _NODE_BITS
     if hard != resource.RLIM_INFINITY:
@@ -77,7 +77,7 @@ def tag_as_relay(is_relay: bool) -> None:
 
     A master lets local processes of root and of its own Unix user in without credentials. But an agent relays
     connections for others: port-forward, node ports, probes. So a master denies that trust to every process
-    with a lowered limit.
+    whose soft RLIMIT_LOCKS has been lowered.
     """
     hard = resource.getrlimit(RLIMIT_LOCKS)[1]
     resource.setrlimit(RLIMIT_LOCKS, (0 if is_relay else hard, hard))
@@ -174,14 +174,15 @@ def usage(pid: int) -> tuple[int, int, int]:
             fields = stat.read().rpartition(b")")[2].split()
     except OSError:
         return 0, 0, 0
-    # utime, stime, cutime and cstime. The last two cover reaped children, which no poll may ever have seen.
+    # utime, stime, cutime and cstime. The last two cover reaped children, including those that began and
+    # ended between two measurements.
     ticks = sum(map(int, fields[11:15]))
     resident_pages = int(fields[21])
     return ticks * 1000 // os.sysconf("SC_CLK_TCK"), resident_pages * os.sysconf("SC_PAGE_SIZE"), 1
 
 
 def session_of(pid: int) -> int:
-    """Returns the id of a process's session, or 0 if the process has ended."""
+    """Returns the id of a process's Unix session (see setsid(2)), or 0 if the process has ended."""
     try:
         return os.getsid(pid)
     except OSError:

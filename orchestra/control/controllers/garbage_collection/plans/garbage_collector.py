@@ -47,7 +47,7 @@ class DependentPlan:
 
 
 def plan_dependent(observed: DependentObserved) -> DependentPlan:
-    """Plans to delete an object if no owner is left, or else to remove its references to absent owners."""
+    """Plans to delete an object with no PRESENT owner, or else to drop its ABSENT and WAITING owners."""
     metadata: meta.ObjectMeta = observed.obj.metadata
     if metadata.HasField("deletionTimestamp") or not metadata.ownerReferences:
         return DependentPlan()
@@ -75,7 +75,7 @@ class OwnerPlan:
 
     # The dependents that lose their reference to the owner.
     orphan: tuple[ApiObject, ...] = ()
-    # The dependents to reconcile.
+    # The dependents that the controller puts in its work queue, so that `plan_dependent` is called for them.
     queue: tuple[ApiObject, ...] = ()
     # The finalizer to remove from the owner afterwards, or "" for none.
     finish: str = ""

@@ -13,8 +13,9 @@ On a node, `DATA_FOLDER` has the volume's data, and `COPY_FOLDER` has its replic
 deletion of a copy is planned here.
 
 The input is a `VolumeObserved`, which has the volume's current node, its pods, and its record (`copies()`).
-The output is a step for the controller. `RunJob` deletes the given pods, has agents run commands, and passes
-the result to a function. That returns a `Write`, which stores a new record and emits Events.
+The output is a step for the controller. For a `RunJob`, it deletes the pods that the step lists, has agents
+run the step's commands, and passes the result to the step's function. That function returns a `Write`, which
+stores a new record and emits Events.
 """
 
 from functools import partial
@@ -58,7 +59,8 @@ def required_nodes(observed: VolumeObserved, chore: Cleanup) -> list[str]:
 
 def _job_for(observed: VolumeObserved, chore: Cleanup) -> RunJob:
     is_elsewhere = chore.node != observed.node
-    # RETIRE renames the node's DATA_FOLDER to `target`.
+    # RETIRE renames the node's DATA_FOLDER to `target`. REMOVE deletes `folders`, and reports whether
+    # `target` exists.
     verb = CopyCommand.RETIRE if chore.keep and not chore.remove else CopyCommand.REMOVE
     commands = [
         observed.command(
@@ -85,8 +87,9 @@ def _record_done(observed: VolumeObserved, chore: Cleanup, result: CopyResult) -
         if chore.keep and result.kept:
             copies.snapshots.append(chore.keep)
         deleted = VolumeEvent("Normal", "CopyDeleted", f"Deleted {chore.what} on node {chore.node}")
-        # The routine clean-up after a move gets an event only if it removed something. Any other chore always
-        # gets one, because an empty result may just mean that its command was repeated.
+        # After each move, a chore removes COPY_FOLDER from the volume's new node. It gets an Event only if
+        # there was something to remove (`result.removed`). Any other chore always gets one, because its
+        # command may have found nothing only because it was run for the second time.
         is_routine = chore.node == observed.node and chore.remove == [COPY_FOLDER]
         return Write(copies, [] if is_routine and not result.removed else [deleted])
     if not result.kept and chore.keep.name.startswith(SET_ASIDE):
