@@ -128,7 +128,7 @@ def find_server(environment: Mapping[str, str] = os.environ) -> str:
 def find_credentials(
     target: str, environment: Mapping[str, str] = os.environ, config: Config | None = None
 ) -> Credentials:
-    """Returns the credentials for the masters at `target`. Raises: OrchestraError."""
+    """Returns the credentials for the masters at the comma-separated `target`. Raises: OrchestraError."""
     if config is None:
         try:
             config = load_config(environment)

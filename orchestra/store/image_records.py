@@ -53,7 +53,7 @@ class ImageRecord(NamedTuple):
     subject: str = ""
     # The size in bytes of the manifest plus all blobs and manifests that it references, recursively.
     total: int = 0
-    # When the garbage collector found that nothing refers to this manifest or blob, in Unix time, or 0.
+    # When the registry's cleanup found that nothing refers to this manifest or blob, in Unix time, or 0.
     unused_since: int = 0
 
     @property
@@ -75,7 +75,7 @@ def key_of(kind: str = "", repository: str = "", name: str = "") -> bytes:
 
 
 def record_of(kv: KeyValue) -> ImageRecord:
-    """Decodes a stored record, ignoring any fields that a later version has added."""
+    """Decodes a stored record, ignoring any fields that a later release of Orchestra has added."""
     return ImageRecord(
         **{name: value for name, value in json.loads(kv.value).items() if name in ImageRecord._fields}
     )

@@ -5,6 +5,9 @@ which does no I/O. An object is always passed in as serialized protobuf (`encode
 in that form. `json_of` converts such bytes to compact JSON. `large_json` gives the same results as the module
 `json`, but in a worker thread it does not hold the GIL for the whole of a large document.
 
+A custom object is stored as protobuf too, in Orchestra's own message with the metadata and the other fields
+as JSON. Kubernetes clients do not know that message, so it is never sent to them.
+
 Protobuf is written by hand here, so that objects need not be parsed. A Kubernetes protobuf body is
 PROTOBUF_MAGIC followed by a `runtime.Unknown` message, the envelope: its field 1 is the TypeMeta, and its
 field 2 is the object.
@@ -157,6 +160,7 @@ def typed_json(type_: BodyType, encoded: bytes) -> bytes:
 
 def _item_json(type_: BodyType, encoded: bytes) -> bytes:
     """Returns an object as compact JSON, without its kind and its apiVersion."""
+    # This message class marks a PartialObjectMetadata (see `metadata_type`).
     if type_.message is meta.ObjectMeta:
         return b'{"metadata":%b}' % json_of(meta.ObjectMeta, _read_metadata(encoded)[1])
     return json_of(type_.message, encoded)
@@ -263,7 +267,10 @@ def websocket_message(response_format: ResponseFormat, framed: bytes) -> bytes |
 
 
 def in_chunks(pieces: Iterable[bytes], bytes_max: int, count_max: int) -> Iterator[bytes]:
-    """Joins pieces until a chunk has `bytes_max` bytes or `count_max` pieces. The last one may be empty."""
+    """Joins pieces into chunks, each until it has `bytes_max` bytes or `count_max` pieces.
+
+    The last chunk may be empty.
+    """
     chunk: list[bytes] = []
     size = 0
     for piece in pieces:

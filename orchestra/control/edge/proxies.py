@@ -1,11 +1,15 @@
 """Selects the nodes that run the HTTP proxy for Ingresses and Gateways, and tracks what they report.
 
 A front is a port on which the proxies listen. Its name is "nodes/PORT" for a port on the nodes' own
-addresses, or "NAMESPACE/GATEWAY/PORT" for a port on a Gateway's own address. Each agent (the node daemon,
-like the kubelet) sends a ProxyReport (`routes_v1.proto`), which lists the fronts that its proxy serves, and
-the routing rules and certificates that it has refused. The report's `problem` says why the node runs no proxy
-at all. The class `Edge` in `context.py` sends the routing rules to the selected nodes, and the controllers
-derive statuses and EndpointSlices from the reports.
+addresses, or "NAMESPACE/GATEWAY/PORT" for a port on a Gateway's own address.
+
+Each agent (the node daemon, like the kubelet) sends a ProxyReport (`routes_v1.proto`). Its `ports` has the
+port number of each front that the proxy serves, and `unserved_fronts` the reason for each other front.
+`refused` has the routing rules and certificates that the proxy has left out, and `problem` says why the node
+runs no proxy at all.
+
+The class `Edge` in `context.py` sends the routing rules to the selected nodes. The controllers of Ingresses
+and Gateways derive statuses and EndpointSlices from the reports.
 """
 
 import asyncio
@@ -38,7 +42,7 @@ class ProxyNode(NamedTuple):
     addresses: tuple[str, ...]
     # The addresses to publish in a status: its ExternalIPs, or else its InternalIPs.
     public_addresses: tuple[str, ...]
-    # The port number on which this node serves the front.
+    # The port number on which this node serves the front. It need not be the PORT in the front's name.
     port: int
 
 
@@ -226,7 +230,7 @@ class Proxies:
     def front_status(self, front: str) -> FrontStatus:
         """Returns which nodes serve the front with this name."""
         nodes = []
-        # (priority, text) for each node that does not serve it. The lowest priority is the most informative.
+        # (rank, text) for each node that does not serve it. A text of rank 0 is preferred to one of rank 1.
         problems = []
         is_known = True
         for name in self.selected_nodes:

@@ -39,6 +39,7 @@ READY_GRACE_NS: Final = 120 * NS_PER_SECOND
 MOUNT_GRACE_NS: Final = 10 * NS_PER_SECOND
 # A container that keeps crashing is briefly ready. Its pod is WELL only this long after the last restart.
 STEADY_NS: Final = 60 * NS_PER_SECOND
+# The statuses that `get pods` shows for a pod that is not ready yet, but has no error.
 _STARTING: Final = frozenset(("", "Pending", "ContainerCreating", "PodInitializing", "Running", "NotReady"))
 _PRESSURES: Final = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable")
 
@@ -117,7 +118,8 @@ def of_workload(
     if not progress.wanted and not ready and progress.complete:
         if kind is kinds.DAEMON_SET:
             return Health(IDLE, "Wanted on no node")
-        # A workload is asleep if it was scaled to zero while idle. It then records the replicas to wake with.
+        # Orchestra can scale an idle workload to zero until its next connection. `waking_replicas` is then
+        # the replica count to restore, and otherwise 0.
         return Health(IDLE, "Asleep" if waking_replicas(obj) else "Scaled to zero")
     if progress.complete and ready >= progress.wanted:
         return Health(WELL, ready_text)
@@ -218,11 +220,11 @@ def of_claim(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVol
         return Health(LEAVING, "Being deleted")
     if volume is None or phase != "Bound":
         return Health(BAD if phase == "Lost" else IDLE, phase or "Pending")
-    # Findings are the faults that `orchestra doctor` reports.
+    # `volume_findings` gives the volume's faults, as `orchestra doctor` reports them.
     if any(volume_findings([volume])):
         return Health(BAD, "At risk")
-    # The copy, move or restore that is in progress. Only volumes that Orchestra has provisioned on a node
-    # have a `node_of`. `title` describes the task, as in "move to n2".
+    # The copy, move or restore that is in progress. `node_of` returns "" unless Orchestra has provisioned the
+    # volume on a node. `title` describes the task, as in "move to n2".
     task = copies_of(volume).task if volumes.node_of(volume) else None
     if task is not None:
         return Health(BUSY, title(task).capitalize())

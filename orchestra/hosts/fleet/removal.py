@@ -1,8 +1,8 @@
 """Implements `orchestra fleet remove` and `fleet reset`: removes hosts from a cluster, and uninstalls them.
 
 All work is done over SSH. A host's "roles" are its services: "master" (control plane) and "agent" (node).
-`remote.installed` describes what is installed on a host. `cluster.run` runs an `orchestra` command on the
-host of a running master.
+`remote` is the host to remove: it runs commands there, and `remote.installed` describes what is installed on
+it. `cluster.run` runs an `orchestra` command on the host of a running master.
 """
 
 from posixpath import dirname
@@ -34,6 +34,7 @@ async def check_removable(cluster: SshClusterClient, remote: RemoteHost, *, forc
     """
     if set(await cluster.get_members()) == {remote.name}:
         raise OrchestraError("it is the last master: `orchestra fleet reset` ends the cluster")
+    # This raises if the host has a master and another master is down.
     await cluster.check_may_stop(remote.name)
     for volume in await cluster.get_objects(PERSISTENT_VOLUME):
         if node_of(volume) == remote.name and volume.status.phase == "Bound" and not force:

@@ -3,8 +3,8 @@
 There, Orchestra's own supervisor process (`supervisor.py`) runs the master or agent as its child, and cron or
 OpenRC starts that supervisor at boot. The classes here run in the command line's process. They learn about
 the supervisor and its child from the supervisor's state file, and control both with signals. The state's
-fields `supervisor` and `child` identify these processes, and are "" for a process that does not run. The
-"definition file" is the cron file or the init script.
+fields `supervisor` and `child` identify these processes by pid and start time, and are "" for a process that
+does not run. The "definition file" is the cron file or the init script.
 
 The child reports through sd_notify, as it would to systemd: the state has its readiness (`is_ready`) and its
 last STATUS text (`status`). `exits` counts how often a child has exited or failed to start. A `ServiceLayout`

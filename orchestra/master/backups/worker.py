@@ -25,8 +25,9 @@ from orchestra.store.replication.backups.backup import check_backup
 async def run_job(job: BackupJob) -> BackupOutcome:
     """Stores a backup, reads it back, restores it as a test, and only then deletes old backups.
 
-    The outcome has the stored backup and, if older backups could not be deleted, the reason. Its `left_out`
-    names the data that the master's settings exclude from backups.
+    The outcome has the stored backup and, if older backups were not deleted, the reason: the new one has a
+    defect, or the deletion failed. Its `left_out` names the data that the master's settings exclude.
+
     Raises: OrchestraError, in which case no earlier backup has been deleted.
     """
     async with open_destination(job.location, create=True) as destination:
@@ -60,7 +61,7 @@ async def run_job(job: BackupJob) -> BackupOutcome:
         "pushed images (--backup-images)": contents.images,
         "volumes (--backup-volumes)": contents.volumes,
     }
-    # The store lists `known` items of each category, and the backup has the data of `held` of them.
+    # `known` counts the images or volumes that the cluster has, and `held` those whose data is in the backup.
     left_out = (f"{count.known} {what}" for what, count in counts.items() if count.known and not count.held)
     return BackupOutcome(backup, left_out=" and ".join(left_out))
 

@@ -1,4 +1,4 @@
-"""The preset zlib dictionary with which `packing` compresses the entries of metadata.managedFields.
+"""The preset zlib dictionary with which `packing.py` compresses the entries of metadata.managedFields.
 
 It consists of text that is common in serialized entries: field names, manager names, and the fields of a
 typical pod. Stored objects can only be decompressed with exactly these bytes, so never change them.

@@ -7,8 +7,8 @@ specific kinds calls it for selectors and templates. Source: Kubernetes' apimach
 0.4.0 did not enforce. It rejects a write through the Kubernetes REST API, and any write of a custom resource.
 A write of a built-in kind through Orchestra's own gRPC API succeeds with a warning.
 
-Our paths lead to the offending value, so that the command line can show its line in a manifest. Where
-Kubernetes reports another path, `with_kubernetes_path` records that one for REST clients.
+Orchestra's field paths lead to the offending value, so that the command line can show its line in a manifest.
+Where Kubernetes reports another path, `with_kubernetes_path` records that one for REST clients.
 
 A `Check`, such as each function in `names`, returns a description of the problem, or None for a valid text.
 `errors.check` records that problem, and `errors.check_required` also reports an empty text as missing.
@@ -70,8 +70,8 @@ def validate_labels(
 ) -> None:
     """Checks the keys, the values and the total size of labels.
 
-    Kubernetes reports a malformed label at the whole map. `kubernetes_path` is its path for that map, if
-    that differs from `path`.
+    Kubernetes reports a malformed label at the path of the whole map, not of the entry. `kubernetes_path` is
+    Kubernetes' path for that map, if that differs from `path`.
     """
     size = 0
     for key, value in sorted(labels.items()):
@@ -80,7 +80,7 @@ def validate_labels(
             continue
         item_path = _entry_path(path, key)
         at_map = errors.with_kubernetes_path(item_path, kubernetes_path or path)
-        # For a key with an empty prefix or name, Kubernetes' version of the error keeps the entry's path.
+        # As an exception, REST clients get the entry's path for a key with an empty prefix or name.
         (errors if _has_empty_part(key) else at_map).check(item_path, key, names.qualified_name)
         at_map.check(item_path, value, names.label_value)
     if size > LABELS_BYTES_MAX:
@@ -221,7 +221,7 @@ def validate_operator(
 
 
 def validate_template_metadata(errors: FieldErrors, metadata: meta.ObjectMeta, path: str) -> None:
-    """Checks the metadata in a claim template, which may have only labels and annotations."""
+    """Checks the metadata in a PVC or ResourceClaim template, which may have only labels and annotations."""
     validate_labels(errors, metadata.labels, f"{path}.labels")
     validate_annotations(errors, metadata.annotations, f"{path}.annotations")
     for field, value in metadata.ListFields():

@@ -85,7 +85,7 @@ def class_annotation_warnings(metadata: meta.ObjectMeta) -> Iterator[Violation]:
 
 def validate_positive(errors: FieldErrors, path: str, text: str) -> None:
     """Checks for a quantity above 0."""
-    # `quantity` itself rejects negative amounts. `nanos` is the whole amount, in billionths.
+    # `errors.quantity` parses the text, and rejects a negative amount. `nanos` is the amount times 10^9.
     amount = errors.quantity(path, text)
     if amount is not None and not amount.nanos:
         errors.invalid(path, text, "must be greater than zero")

@@ -60,7 +60,7 @@ def prefixes_needing_keyring(trust: pb.Trust) -> tuple[bytes, ...]:
 
 def keys_without_keyring() -> pb.MasterKeys:
     """Returns the keys of a master that is restored without a key file. It creates a new CA at its start."""
-    # The stage SECURE means that every caller needs credentials.
+    # A cluster goes through stages from open to SECURE, in which every caller needs credentials.
     return pb.MasterKeys(private_key=new_key(), trust=pb.Trust(stage=pb.SECURE))
 
 
@@ -78,6 +78,7 @@ def restored_keys(store: KvStateMachine, path: Path | None) -> pb.MasterKeys | N
         return None
     stored = load_keys(path, _USE_ANOTHER_FILE) if path else None
     keyring = pb.Keyring() if stored is None else export_keyring(stored.trust, stored.keyring)
+    # `keyring_version` is 0 until the cluster has a keyring. The last of the `authorities` is the newest CA.
     if trust.keyring_version and (
         keyring.version < trust.keyring_version or trust.authorities[-1].id not in keyring.authority_keys
     ):

@@ -94,6 +94,7 @@ class DnsResponder:
         aliases, answer, dependencies = self._look_up_in_zone(
             query.question, limit // _SMALLEST_RECORD_BYTES + 1
         )
+        # A question instead of an answer means that the name is outside of the cluster's zone.
         if isinstance(answer, DnsQuestion):
             cached = self._forwarder.cached(answer)
             if any(
@@ -107,7 +108,8 @@ class DnsResponder:
             if cached is None:
                 return self._forward(query, aliases, answer, limit, client)
             answer = self._keep_search_going(answer, cached)
-        # The TTLs of a forwarded answer count down, and several records must be shuffled again.
+        # An answer that is not authoritative comes from a resolver, and its TTLs count down. The zone returns
+        # multiple records in random order, which has to vary between replies.
         if not answer.authoritative or len(answer.records) > 1:
             dependencies.add(_SHORT_LIVED)
         reply = _encode(query, aliases, answer, limit)

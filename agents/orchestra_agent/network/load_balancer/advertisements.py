@@ -18,7 +18,7 @@ ETHER_TYPE = 0x88B5
 # and the number of blocks. Advertisements are sent at a fixed interval, and `silence` is for how many of
 # these intervals the sender's interface has received nothing. If two agents hold the same address, the one
 # with the longer silence gives it up, because it was cut off. Each block that follows has the length of its
-# prefix in bytes, the prefix, and the bitmap.
+# prefix in bytes, the prefix, and the bitmap: a big-endian number whose bit N stands for the last byte N.
 _HEADER: Final = struct.Struct("!4sQHB")
 _MAGIC: Final = b"OLB1"
 _BITMAP_BYTES: Final = 32
@@ -29,7 +29,7 @@ _BLOCKS_MAX: Final = 26
 
 
 def encode_advertisement(advertisement: Advertisement) -> list[bytes]:
-    """Encodes an advertisement as one payload for every 26 blocks. Each is a complete advertisement."""
+    """Encodes an advertisement as one payload for every 26 blocks. Each can be decoded by itself."""
     blocks = [
         bytes([len(prefix)]) + prefix + bits.to_bytes(_BITMAP_BYTES)
         for prefix, bits in advertisement.blocks.items()

@@ -5,8 +5,8 @@ users and groups, as with rootless podman. The whole agent enters it, so that it
 files of every owner as they do under root. One of these helpers is the spawner, the parent of all containers.
 It outlives the agent, so a restarted agent has to enter the namespace that its spawner is in.
 
-`setup.py` calls this module when an agent starts, and so do the commands that delete an agent's files. The
-outcome is recorded in `agent_namespace`, the process-wide record of `node/user_ids.py`.
+`setup.py` in this package calls this module when an agent starts, and so do the commands that delete an
+agent's files. The outcome is recorded in `agent_namespace`, the process-wide record of `node/user_ids.py`.
 
 The functions named `why_...` check the machine, and return a problem in words for the user, or "" if they
 find none. `rootless.why_no_ids` checks that this user can have subordinate ids, and
@@ -52,8 +52,8 @@ def open_spawner_namespace(data_dir: Path) -> int | None:
             or f"the agent's images {rootless.PREDATE_IDS_MESSAGE}: stop their pods, run "
             "`orchestra image prune`, and start the agent again"
         )
-    # The spawner is found by the node's tag, a random number that marks the node's processes. It is stored
-    # twice in the data directory. An agent without a tag has never run.
+    # The spawner is found by the node's tag, a random number that marks the node's processes. It is stored in
+    # two files, so that it survives damage to one. An agent that has neither file has never run.
     files = SpawnerFiles(data_dir)
     if not files.tag.exists() and not files.tag_copy.exists():
         return None
@@ -64,7 +64,8 @@ def open_spawner_namespace(data_dir: Path) -> int | None:
         except OSError:
             # The process has just exited.
             continue
-        # The first line maps root, and any further lines map subordinate ids.
+        # The first line maps root, and any further lines map subordinate ids. This process has not entered a
+        # user namespace yet, so a spawner that shares its namespace has not entered one either.
         if len(uid_map) > 1 and not is_current(namespace):
             return namespace
         os.close(namespace)
@@ -114,7 +115,10 @@ def create() -> int:
 
 
 def _run_child(to_parent: int, from_parent: int) -> None:
-    """Creates the namespace, waits for its id maps, and tests it. Reports _OK or an error twice."""
+    """Creates the namespace, waits for its id maps, and tests it.
+
+    It reports _OK or an error to the parent after the creation, and again after the test.
+    """
     try:
         syscalls.unshare(syscalls.CLONE_NEWUSER)
     except OSError as error:

@@ -25,7 +25,7 @@ UNCONFINED = ""
 
 # CAPABILITIES has the names of all Linux capabilities, in the order of their bit numbers.
 ALL_CAPABILITIES = (1 << len(CAPABILITIES)) - 1
-# containerd's default capabilities without MKNOD, which only containers that run an image get.
+# containerd's default capabilities, except MKNOD. Only containers that run an image get MKNOD by default.
 _DEFAULT_NAMES = (
     "AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "NET_BIND_SERVICE", "NET_RAW",
     "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT",
@@ -59,7 +59,8 @@ def security_of(
 ) -> Security:
     """Returns the user and the privileges of a container. Raises: SecurityFailure.
 
-    agent_user: the container's default uid. It is 0 unless the node agent is unprivileged.
+    agent_user: the container's default uid. It is 0 if the agent is root, or runs an image in a user
+        namespace with subordinate ids. Otherwise it is the agent's own uid on the machine.
     image_user: the image's USER. It applies only if `agent_user` is 0, because changing users needs root.
     of_image: whether the container's root file system is its image, rather than the node's files.
     """
@@ -117,15 +118,16 @@ def security_of(
         seccomp=UNCONFINED if privileged else _seccomp(container_context, pod_context, default_seccomp),
         devices=_devices(pod, container),
         image_user=image_user,
-        # A pod is confined if its namespace enforces a Pod Security level. The node's files are then hidden.
+        # A pod is confined if its namespace enforces a Pod Security level. Of the node's files, it then sees
+        # at most the programs and libraries.
         confined=is_confined(pod),
         of_image=of_image,
         # The image's /etc/passwd and /etc/group determine the user and groups even if a volume covers them.
         hides_accounts=of_image and any(map(_hides_account_files, container.volumeMounts)),
         # The node's ingress proxy (HAProxy) gets ambient capabilities, which work for a user other than root.
         is_ambient=is_ingress_proxy(pod),
-        # It also gets SCHED_BATCH. Otherwise it would preempt a backend that has a small CPU request at each
-        # response, and be a third slower.
+        # The proxy also gets SCHED_BATCH. Otherwise, at each response, it would preempt a backend that has a
+        # small CPU request, and be a third slower.
         is_batch=is_ingress_proxy(pod),
     )
 

@@ -1,8 +1,8 @@
 """Serves `nodes/NAME/proxy/logs/`: the files and directories in the node's log folder.
 
 `dispatcher.py` calls `send_node_log` for each such request. Pods may write to that folder, for example log
-shippers that mount it. So a symbolic link is followed only if it leads to a place in the folder, as those in
-`containers/` do. The kubelet follows every link.
+shippers that mount it. So a symbolic link is followed only if it leads to a place in the folder, like the
+links in its subfolder `containers/`, which lead to the log files in `pods/`. The kubelet follows every link.
 
 A `StreamCall` is the streaming gRPC call that carries the response. Its `send` sends one message with the
 given fields. PIECE_BYTES is the most data in one message.

@@ -1,8 +1,8 @@
 """Reassembles gRPC messages from the DATA frames of an HTTP/2 stream, and buffers them until they are read.
 
-Orchestra's gRPC client and server use it. It applies back-pressure: while too many messages are unread, it
-does not reopen the stream's flow-control window. It also counts the buffered bytes against the server's
-memory budget, and records them in `stream.reader_bytes`.
+Orchestra's gRPC client and server use it. It applies back-pressure: while too many bytes are unread, it does
+not reopen the stream's flow-control window. It also counts the buffered bytes against the server's memory
+budget, and records them in `stream.reader_bytes`.
 
 The `Sender` is the sending half of the HTTP/2 connection. Its method `consumed` reopens a stream's window,
 and `set_reader_bytes` records the buffered bytes and returns whether the budget allows them.
@@ -58,7 +58,8 @@ class MessageBuffer:
     bytes_max: the size limit of one message.
     single: the call has exactly one message in this direction.
     compressible: the peer may send compressed messages.
-    It holds at most one incomplete message, UNREAD_BYTES_MAX, and one flow-control window of data.
+
+    The buffered data is at most the sum of one message, UNREAD_BYTES_MAX, and one flow-control window.
     """
 
     __slots__ = (

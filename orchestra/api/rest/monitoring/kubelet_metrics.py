@@ -1,7 +1,10 @@
 """Renders a node agent's counters as a kubelet's pages, such as /metrics/cadvisor and /stats/summary.
 
-Orchestra's node agent replaces the kubelet, and reports named integer counters such as `cpu_ns` for the node,
-its pods, their containers and network interfaces. A value that the agent has not measured is omitted.
+Orchestra's node agent replaces the kubelet, and reports named integers for the node, its pods, their
+containers and network interfaces. All are called "counters", whether they only grow (`cpu_ns`) or are gauges
+(`rss_bytes`). Each entry of `stats.counters` has all values of one node, pod, container or interface. A value
+that the agent has not measured is omitted.
+
 `kubelet.py` loads this module with the first request for such a page. It does no I/O.
 """
 
@@ -113,8 +116,8 @@ class KubeletPages:
                 self._values[each.uid][each.container].update(each.values)
         self._counters = stats.counters
         # `stats.pods` has rates, such as the current CPU usage. An agent before Orchestra 0.5.0 sends only
-        # those. With a later agent, a container that has a rate but no counters has exited between the two
-        # measurements, and is skipped.
+        # those. A later agent measures rates and counters separately, so a container that has a rate but no
+        # counters has exited in between, and is skipped.
         has_counters = any("cpu_ns" in each.values for each in stats.counters)
         for pod in stats.pods:
             for name, usage in (("", pod.usage), *((each.name, each.usage) for each in pod.containers)):

@@ -229,7 +229,8 @@ class _Relay:
 
 
 async def _over_websocket(request: HttpRequest, relay: _Relay) -> None:
-    # A bulk WebSocket may carry files, so it accepts large messages and waits for a slow client.
+    # `is_bulk` makes the WebSocket fit for files: it accepts larger messages, and waits for a slow client
+    # before it closes.
     socket = await request.websocket(relay.protocol, is_bulk=True)
     input_numbers = [_CHANNEL_TYPES.index(each) for each in (_STDIN, _RESIZE) if each in relay.channel_types]
     connection = WebSocketConnection(socket, relay.protocol, len(_CHANNEL_TYPES), input_numbers)

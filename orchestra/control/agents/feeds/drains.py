@@ -1,7 +1,7 @@
 """Decides when an agent may stop a terminating pod: once no node routes new connections to it. No I/O.
 
-Each node's agent (Orchestra's kubelet) runs the node's pods, and also routes its connections to Services. On
-connecting, it gets a *snapshot* of all EndpointSlices, and afterwards their changes.
+Each node's agent (Orchestra's kubelet) runs the node's pods, and also routes connections to Services, as
+kube-proxy does. On connecting, it gets a *snapshot* of all EndpointSlices, and afterwards their changes.
 `drain_notifier.DrainNotifier` sends the decisions to the agents. Terms:
 
 - The *version* counts the changes of EndpointSlices. Each agent acknowledges the version that it has applied.
@@ -11,7 +11,7 @@ connecting, it gets a *snapshot* of all EndpointSlices, and afterwards their cha
 - A pod's *drain* is the wait between its deletion and its stop. It has nothing to do with `kubectl drain`.
 - A pod is *drained* when it is no longer listed, and every connected agent has applied the version that
   unlisted it. It is also drained at its deadline, after WAIT_NS_MAX. The deadline is later in a large
-  cluster, where a rate limit delays the changes on their way to the agents.
+  cluster, where the control plane limits the rate at which it sends changes to the agents.
 """
 
 import heapq
@@ -58,13 +58,13 @@ class Drains:
     """Tracks EndpointSlices, agents and terminating pods.
 
     The methods that return a list of (node, pod uid) return the newly drained pods, each pod only once.
-    There is one entry for each terminating pod, listed pod and agent. At most UNLISTED_MAX unlisted pods are
-    remembered, or more while some agent may still route to them.
+    Memory use grows with the number of terminating pods, listed pods and agents. At most UNLISTED_MAX
+    unlisted pods are remembered, or more while some agent may still route to them.
     """
 
     def __init__(self) -> None:
         self.version = 0
-        # The last version that unlisted a pod. Agents need not acknowledge later versions.
+        # The last version that unlisted a pod. No drain waits for the acknowledgement of a later version.
         self.last_withdrawal = 0
         # By pod uid: in how many slices the pod is ready, plus for how many Services it is a stand-in.
         self._listed: Counter[str] = Counter()
@@ -128,7 +128,10 @@ class Drains:
         return self._release([*gone, *updated])
 
     def _forget_unlisted(self) -> None:
-        """Drops the oldest entries, which would leak for pods that are deleted before their slices change."""
+        """Drops the oldest entries of `_unlisted_at` beyond UNLISTED_MAX.
+
+        `pod_gone` normally removes a pod's entry, but not one that a slice's change adds after that call.
+        """
         while len(self._unlisted_at) > UNLISTED_MAX:
             uid = next(iter(self._unlisted_at))
             if self._applied and self._unlisted_at[uid] > self._applied_by_all:

@@ -1,8 +1,9 @@
-"""Allocates each node's pod CIDRs ("ranges") from the cluster's pod range, when its agent registers.
+"""Allocates each node's pod CIDRs from the cluster's pod CIDRs, when the node's agent registers.
 
-This is the job of Kubernetes' node IPAM controller. The cluster's pod ranges, one for each IP family, are in
-an annotation of the ServiceCIDR named "kubernetes", separated by commas. `hub.AgentHub`, the server for the
-agents' sessions, calls `PodCidrAllocator.assign`.
+This is the job of Kubernetes' node IPAM controller. A node's pod CIDR is called a "range" or a "block" here,
+and the cluster's is a "cluster range". The cluster ranges, one for each IP family, are in an annotation of
+the ServiceCIDR named "kubernetes", separated by commas. `hub.AgentHub`, the server for the agents' sessions,
+calls `PodCidrAllocator.assign`.
 
 A range is taken for as long as a Node has it in its spec, so no range can leak. Each assignment also writes a
 store key that is named after the range, on the condition that this key is unchanged since the Nodes were
@@ -34,7 +35,8 @@ from orchestra.store.objects.reservations import NO_RESERVATIONS, Reservation, R
 
 log = get_logger("agents")
 
-# This key holds the ranges that were assigned last.
+# This key holds the range of each IP family that was assigned last. The search for a free one continues
+# there. The key of a single range is LAST_KEY, a slash, and the CIDR.
 LAST_KEY: Final = b"/registry/ranges/podcidrs"
 
 
@@ -70,7 +72,7 @@ class PodCidrAllocator:
         # The names of the nodes with an agent of 0.3.0.
         self._old_agents: set[str] = set()
         self._widening = asyncio.Lock()
-        # By cluster range: why it could not be widened. It is tried again after a relevant change.
+        # By cluster range: why it could not be widened. `_wake` clears this, so that it is tried again.
         self._not_widened: dict[Network, str] = {}
         # This event is set, and replaced by a new one, when a waiting node may get its ranges.
         self._changed = asyncio.Event()
@@ -78,6 +80,7 @@ class PodCidrAllocator:
         self._cidrs.subscribe(lambda old, new: self._wake())
 
     def _wake(self) -> None:
+        """Runs when a ServiceCIDR changes, a Node is deleted, or its ranges or `_has_old_agent` change."""
         self._not_widened.clear()
         self._changed.set()
         self._changed = asyncio.Event()
@@ -106,8 +109,8 @@ class PodCidrAllocator:
 
         Raises: ApiError.
         """
-        # Only with these two values of the label do pods have addresses of their own. With VXLAN, other
-        # nodes reach them only through a tunnel.
+        # NETWORK_LABEL is PODS or VXLAN on a node whose pods have addresses of their own. VXLAN means that
+        # other nodes reach these pods only through a tunnel.
         if register.labels.get(NETWORK_LABEL) not in (PODS, VXLAN):
             return ""
         await self._nodes.wait_revision(self._objects.store.revision)
@@ -129,7 +132,8 @@ class PodCidrAllocator:
                 keys = [LAST_KEY + f"/{block}".encode() for block in held]
                 found = [await self._store.get(key) for key in keys]
                 await self._nodes.wait_revision(self._objects.store.revision)
-                # A count above 1 means that another Node has got the range meanwhile.
+                # `_taken` counts this call's own mark, so a count above 1 means that a Node has got the range
+                # meanwhile.
                 if all(self._taken.count(block) == 1 for block in held):
                     node.spec.podCIDR = str(held[0])
                     node.spec.podCIDRs[:] = map(str, held)
@@ -154,7 +158,7 @@ class PodCidrAllocator:
         return why
 
     async def assign_later(self, register: agent.Register, on_wait: Callable[[str], None]) -> None:
-        """Repeats `assign` after each relevant change until the node has its ranges.
+        """Repeats `assign` after each call of `_wake` until the node has its ranges.
 
         `on_wait` is called with the reason after each attempt that fails.
         """
@@ -204,7 +208,7 @@ class PodCidrAllocator:
             else:
                 return ""
             # The loop has stopped at a cluster range that is full. It may double in size for as long as it
-            # stays within one of the ranges in `pod_limits`.
+            # stays within one of `pod_limits`, the CIDRs in another annotation of the ServiceCIDR.
             wider = doubled_range(cluster_range, ranges.pod_limits)
             obstacle = ""
             if wider is not None:

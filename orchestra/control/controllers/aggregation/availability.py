@@ -130,10 +130,12 @@ class AvailabilityReconciler:
         slices = self._slices.by_index(BY_SERVICE, f"{reference.namespace}/{reference.name}")
         # This is None if the Service and its endpoints are in order, so that the discovery request decides.
         verdict = verdict_from_cluster_state(api, service, slices)
+        # Connections are held if no endpoint is ready, and an annotation on a slice says that the Service's
+        # workload may sleep.
         if verdict is not None and verdict.reason == MISSING_ENDPOINTS and are_connections_held(slices):
             workloads = self._scale_to_zero_index.selected_by((reference.namespace, reference.name))
             # The server is about to sleep, and so its pods were taken out of the EndpointSlices. Or it
-            # sleeps, and so has a number of replicas to wake with.
+            # sleeps: `waking_replicas` is then the replica count to restore when it wakes, and otherwise 0.
             if any(each.are_endpoints_withdrawn or waking_replicas(each.workload) for each in workloads):
                 if is_available(api):
                     return ReconcileResult(_CHECK_INTERVAL_NS)

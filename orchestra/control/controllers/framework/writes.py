@@ -34,7 +34,7 @@ class OwnWrites(Generic[K]):
     `wait_until_cached` waits until the caches have reached these revisions. A reconcile that begins with that
     call never creates or deletes an object twice. Kubernetes has ControllerExpectations for this purpose.
 
-    All methods check the uid, so none changes a newer object that has taken the name of the given one.
+    Updates and deletions check the uid, so they never hit a newer object with the name of the given one.
     """
 
     def __init__(self, objects: ObjectStore) -> None:
@@ -205,7 +205,7 @@ async def run_in_batches(
     done: list[T] = []
     for start in range(0, len(pending), limit):
         if start:
-            # Lets other tasks run if this iteration of the event loop has used up its time.
+            # Waits for a later iteration of the event loop if the current one has spent its time budget.
             await yield_if_due()
         results = await asyncio.gather(
             *(write() for write in pending[start : start + limit]), return_exceptions=True

@@ -45,7 +45,7 @@ _SUPPORTED_PROJECTIONS = ("configMap", "secret", "downwardAPI", "serviceAccountT
 _SUPPORTED_MEDIA = ("", "Memory")
 # The size of the largest encoded spec for which `_has_warnings` caches its result.
 _CACHED_BYTES_MAX = 16 << 10
-# A port is compared with this many earlier ones of the same number and protocol.
+# A port is compared with at most this many earlier ones of the same number and protocol.
 _PORTS_COMPARED_MAX = 16
 
 
@@ -55,8 +55,8 @@ def template_warnings(template: core.Pod | core.PodTemplateSpec, path: str) -> I
     yield from deprecated_annotation_warnings(template, f"{prefix}metadata.annotations")
     for key, warning in restrictions.ignored_annotations(template):
         yield Violation(f"{prefix}metadata.annotations[{key}]", warning)
-    # The encoding replaces the random name of the volume with the ServiceAccount's token (kube-api-access-…),
-    # so that all pods of a template have equal bytes.
+    # `encode_for_cache` serializes the spec, but replaces the random name of the volume that holds the
+    # ServiceAccount's token (kube-api-access-…), so that all pods of a template have equal bytes.
     data = encode_for_cache(template.spec)
     if len(data) > _CACHED_BYTES_MAX or _has_warnings(data):
         yield from _spec_warnings(template.spec, f"{prefix}spec")

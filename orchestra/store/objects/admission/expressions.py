@@ -7,10 +7,13 @@ and is repeated in a thread if it exceeds that.
 CEL evaluation is synchronous, but the variable `authorizer` needs an asynchronous authorization check. So an
 evaluation is aborted at each new check, and repeated once the decision is known.
 
-A "form" (a `Resource`) is one API group and version in which a kind is served; its `stored` is the kind as
-which the objects are stored. The argument `form` is the one in which the expressions see the objects.
-`Attributes` describes the request: its `form` is the one that the client used, its `author` is the user who
-makes it, and its `snapshot` has the webhooks and admission policies that review it.
+A "form" (a `Resource`) is one API group and version in which a kind is served. Its `stored` is the `Kind` of
+the objects in the store. The argument `form` is the one in which the expressions see the objects. "Programs"
+are the compiled expressions of one webhook or policy.
+
+`Attributes` describes the request: its `form` is the one that the client used, and its `author` is the user
+who makes it. Its `snapshot` is an immutable view of all webhook configurations and admission policies, which
+requests share until one of those changes.
 """
 
 import asyncio
@@ -50,7 +53,7 @@ async def conditions_hold(conditions: Sequence[Any], attributes: Attributes, for
     Raises: ApiError if the objects cannot be converted.
     """
     texts = conditions_source(conditions)
-    # `memoized` calls the function once for each snapshot, and keeps the result.
+    # `memoized` calls `_new_program_cache` once for each snapshot, and afterwards returns the same dict.
     programs_by_texts = attributes.snapshot.memoized(_new_program_cache)
     if texts not in programs_by_texts:
         programs_by_texts[texts] = await compile_programs(texts)
@@ -107,7 +110,7 @@ class Expressions:
             except _AuthorizationNeeded as needed:
                 authorize = self._attributes.snapshot.authorize
                 access_check = needed.args[0]
-                # A store without authorization allows everything.
+                # `authorize` is None if the server has no authorization, and then everything is allowed.
                 self._decisions[access_check] = (
                     AccessDecision(True)
                     if authorize is None

@@ -1,9 +1,11 @@
 """The Raft loop of a member (one replica of the store): it does all I/O for the Raft algorithm.
 
 `Member` creates and runs it. The "core" (`RaftCore`) is that algorithm, and `core.node` is this member's ID.
-The driver passes the core messages, ticks and proposals, and gets back a `Ready`: a batch of entries to
-persist, messages to send, and committed entries to apply to the "machine", the key-value state machine. A
-Ready may also have `chunks` of a snapshot from the leader, and `install` is that snapshot's mark once it is
+The driver gives messages, ticks and proposals to the core, and gets back a `Ready`: a batch of entries to
+persist, messages to send, and committed entries to apply to the "machine", the key-value state machine. Its
+messages in `send_now` may leave before the write to disk, and those in `send_after_sync` only after it.
+
+A Ready may also have `chunks` of a snapshot from the leader, and `install` is that snapshot's mark once it is
 complete. A "mark" is a snapshot's metadata: its last index and term, and the members at that index.
 
 While a write to disk takes long, a second "interim" task does all the work that needs no disk: heartbeats,
@@ -158,7 +160,8 @@ class RaftDriver:
         """Creates the driver.
 
         requests: the callers' pending writes (`proposals`), linearizable reads (`reads`) and requests that
-            only the leader can answer (`leader`). It also has the `wakeup` on which the idle loop waits.
+            only the leader can answer (`leader`). It also has the `wakeup` on which the idle loop waits, and
+            the `batcher`, which briefly holds proposals back so that concurrent callers share one write.
         links: the connections to the other members.
         log_io: the thread that writes the log to disk.
         watch: gets each task that the driver starts, and handles the task's failure.
@@ -194,7 +197,8 @@ class RaftDriver:
             Propose: self._forwarder.handle_propose,
             ProposeRefused: lambda refused: self._proposals.resend_soon(refused.sequences, self._loop.time()),
             LeaderRequest: events.on_leader_request,
-            # A thread of the peer reports that the peer is alive, but too overloaded to send heartbeats.
+            # The peer's event loop is too overloaded to send heartbeats, so a separate thread there reports
+            # that the peer is alive. Its silence then causes no election.
             Busy: lambda busy: core.report_busy(busy.frm, busy.term),
             LeaderResponse: lambda message: requests.leader.handle_response(message.answer),
         }
@@ -265,6 +269,8 @@ class RaftDriver:
         self._wakeup.wake()
 
     def _handle_link_lost(self, peer: int) -> None:
+        # The first call brings the next election forward if the peer is the leader. The second tells a leader
+        # that its messages to the peer may have been lost.
         self.core.report_disconnected(peer)
         self.core.report_unreachable(peer)
 
@@ -369,6 +375,7 @@ class RaftDriver:
                 await interim
 
     def _begin_interim(self) -> None:
+        # This is false in a cluster of one member, which would apply entries before they are durable.
         if self.core.allows_interim_ready:
             self._interim_task = self._loop.create_task(self._run_interim())
             self._watch(self._interim_task)
@@ -386,7 +393,7 @@ class RaftDriver:
     async def _finish(self, ready: Ready) -> None:
         """Does the part of a Ready that follows its write to disk."""
         self._links.send(ready.send_after_sync)
-        # The batcher briefly holds proposals back, so that those of concurrent callers share one write.
+        # The batcher learns from the number of pending proposals how many to expect for a batch.
         self._requests.batcher.record_callers(len(self._proposals))
         await self._apply(ready)
         self.core.advance(ready)

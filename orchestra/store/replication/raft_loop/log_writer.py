@@ -4,7 +4,8 @@ The Raft loop (`driver.py`) calls `LogWriter.write` with each `Ready`, the batch
 algorithm (the "core"). The write goes to the "journal", which is Raft's log on disk, on an I/O thread. The
 measurements feed the metrics, the member's health conditions, and the decision to transfer the leadership.
 
-A "member" is a master in the Raft group, and a "proposal" is a client's write that it has yet to apply.
+A "member" is a master (a control plane server) in the Raft group. A "proposal" is a write that a client has
+sent to this member, and that the member has not applied yet.
 """
 
 import asyncio
@@ -176,7 +177,7 @@ class LogWriter:
                 if self._core.discard_unpersisted():
                     self._fail_discarded(ready.entries)
                     return False
-                # With a message, unsent and new proposals fail. With None, they are accepted.
+                # Given a text, this fails unsent and new proposals with it. Given None, it accepts them.
                 self._proposals.set_disk_full(self.disk_full_message if is_needed else None)
                 self._set_blocked(error)
                 try:

@@ -37,7 +37,8 @@ _SNAPSHOT_BYTES_PER_ENTRY = 1024
 # How long `replace_files` waits after a snapshot has failed. Each attempt fills the disk for a moment.
 _REPLACE_RETRY_SECONDS = 60.0
 
-# The log in memory is trimmed in steps. The part that is normally kept consists of this many steps.
+# The log in memory is trimmed in "steps": runs of consecutive entries that are dropped together. The part
+# that is normally kept consists of this many steps.
 _STEPS = 8
 # The memory that an entry is assumed to need besides its data.
 _ENTRY_OVERHEAD_BYTES = 200
@@ -123,11 +124,11 @@ class SnapshotTaker:
                 self._attempt_finished.set()
 
     async def replace_files(self, write: Callable[[], Awaitable[None]]) -> None:
-        """Replaces every log file and snapshot, so that none holds data that a compaction has removed.
+        """Replaces every log file and snapshot, so that none holds old values that the store has dropped.
 
-        The control plane uses this to get rid of Secrets that were stored unencrypted. `write` has to commit
-        any one entry, because each new snapshot needs an index of its own. While the disk is full, this keeps
-        retrying and does not return.
+        The store drops the old values of keys in a compaction, as etcd does. The control plane then uses this
+        to get rid of Secrets that were stored unencrypted. `write` has to commit any one entry, because each
+        new snapshot needs an index of its own. While the disk is full, this retries and does not return.
         """
         # Later entries go into a new log file, so that the current one can be removed.
         await self._log_io.run(self._directory.journal.end_segment)
@@ -242,8 +243,8 @@ class LogTrimmer:
     """
 
     def __init__(self, applied_index: int, settings: MemberSettings) -> None:
-        # Entries are normally kept up to whichever of the first two limits is reached first. Up to the third,
-        # older ones are also kept while a follower still lacks them.
+        # Entries are normally kept up to `_kept_entries` or `_kept_bytes`, whichever is reached first. Up to
+        # `_kept_bytes_max`, older ones are also kept while a follower still lacks them.
         self._kept_entries = settings.snapshot_catch_up_entries
         self._kept_bytes = settings.snapshot_catch_up_bytes
         self._kept_bytes_max = settings.snapshot_catch_up_bytes_max

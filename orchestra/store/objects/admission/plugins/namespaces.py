@@ -61,8 +61,9 @@ class PodSecurity(LookupPlugin[core.Pod]):
         pod = request.obj
         if request.old is not None and _security_relevant_parts(pod) == _security_relevant_parts(request.old):
             return
-        # Only a mirror pod has the hash of a static pod. The context variable AUTHOR says who is writing, and
-        # `is_exempt` marks the parts of Orchestra that bypass admission webhooks and admission policies.
+        # `mirrored_hash` returns the annotation kubernetes.io/config.mirror, which marks a mirror pod. The
+        # context variable AUTHOR says who is writing, and `is_exempt` marks the parts of Orchestra that
+        # bypass admission webhooks and admission policies.
         if mirrored_hash(pod) and AUTHOR.get().is_exempt:
             # Such a mirror pod shows the static pod of a node's ingress proxy. That proxy runs in any case,
             # so a rejection would only hide it.
@@ -73,13 +74,13 @@ class PodSecurity(LookupPlugin[core.Pod]):
             # `run_pure_step` runs the check in a thread if the pod is large.
             if violated := await request.run_pure_step(partial(violations, pod, level)):
                 raise request.forbidden(f"violates {violated}")
-            # CONFINED is the annotation that records the enforced level. The pod's node then hides its own
-            # files from the pod.
+            # CONFINED is the annotation that records the enforced level. A container without an image runs on
+            # its node's file system. With this annotation, it sees only the programs and libraries there.
             pod.metadata.annotations[CONFINED] = level
 
 
 def _security_relevant_parts(pod: core.Pod) -> tuple[int, list[str], dict[str, str]]:
-    """Returns the updatable parts of a pod that can gain privileges, or give them to another program."""
+    """Returns the updatable parts of a pod that decide which programs run, and with which privileges."""
     spec = pod.spec
     annotations = pod.metadata.annotations
     # The annotations with which the pod asks for a node's devices or files.
