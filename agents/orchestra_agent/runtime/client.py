@@ -13,7 +13,8 @@ Most operations do what their names say. These are the others:
 - `attach` returns descriptors of a container's standard streams, and `end_input` closes its standard input.
 - `remember` keeps a pod's serialized state in the spawner for the next agent, and `forget` drops it.
 - `limit` changes resource limits. `hang_up` ends a command whose client has disconnected.
-- `lease` extends the time until which pods that must never run twice may run on this node.
+- `lease` extends the time until which pods with the annotation `orchestra.dev/at-most-one` may run on this
+  node. The spawner kills them at that time, so that a replacement can safely start on another node.
 - `bequeath` sets the gRPC call that the spawner makes to a master if the agent dies.
 - `dns` returns the sockets of the node's DNS server, and `listen` the socket of a node port.
   `keep_listening` closes the sockets of the node ports that are no longer needed.

@@ -38,7 +38,7 @@ from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.rolling_changes import RollingChanges, copy_release
 from orchestra.hosts.fleet.saved import SavedFleet
 from orchestra.hosts.services.layout import AGENT, MASTER, ROLES
-from orchestra.objects.findings.finding import join_first_names
+from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.pods.readiness import is_ready
 
 if TYPE_CHECKING:
@@ -129,7 +129,7 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
 
 def _unlisted_machines_text(unlisted: Mapping[str, UnlistedMachine]) -> str:
     names = [f"{name} ({each.address})" if each.address else name for name, each in unlisted.items()]
-    return f"the cluster also has {join_first_names(names)}, which this computer's fleet does not name"
+    return f"the cluster also has {abbreviate_names(names)}, which this computer's fleet does not name"
 
 
 async def _warn_of_unlisted_machines(fleet: FleetOperation) -> None:
@@ -328,7 +328,7 @@ async def _check_fleet_covers_cluster(fleet: FleetOperation, *, force: bool) -> 
             "`orchestra fleet add`, or add --force to leave Orchestra on them"
         )
     if unlisted:
-        fleet.print_line(f"warning: Orchestra stays on {join_first_names(list(unlisted))}")
+        fleet.print_line(f"warning: Orchestra stays on {abbreviate_names(list(unlisted))}")
 
 
 async def run(session: Session) -> int:

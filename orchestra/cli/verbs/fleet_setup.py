@@ -29,7 +29,7 @@ from orchestra.hosts.fleet.restoring import FleetRestore
 from orchestra.hosts.fleet.saved import SavedFleet
 from orchestra.hosts.fleet.ssh.shell import SshPool
 from orchestra.hosts.services.layout import AGENT, MASTER
-from orchestra.objects.findings.finding import join_first_names
+from orchestra.objects.findings.finding import abbreviate_names
 
 
 def load_fleet(session: Session, words: Sequence[str] = (), roles: Sequence[str] = ()) -> SavedFleet:
@@ -46,10 +46,10 @@ def load_fleet(session: Session, words: Sequence[str] = (), roles: Sequence[str]
     if options.filename:
         given = load_inventory(Path(options.filename))
         # An Ansible inventory may have hosts without a role, which are skipped. `left_out` has their names,
-        # by their Ansible groups. `join_first_names` lists the first few, and counts the rest.
+        # by their Ansible groups. `abbreviate_names` lists the first few, and counts the rest.
         for groups, names in given.left_out.items():
             session.warn(
-                f"warning: left out, because the group {groups} gives no role: {join_first_names(names)}. "
+                f"warning: left out, because the group {groups} gives no role: {abbreviate_names(names)}. "
                 "To take them, set orchestra_roles=agent for them, or put them into the group workers."
             )
     else:

@@ -1,6 +1,7 @@
 """Formats sentences and suggested commands for the explanations of why a workload or a site is down.
 
-The dashboard and the command `orchestra why` show these explanations. A site is a host name that is served.
+The dashboard and the command `orchestra why` show these explanations. A site is a host name of an Ingress
+or of a Gateway route.
 """
 
 import shlex

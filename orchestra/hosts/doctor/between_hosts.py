@@ -20,7 +20,7 @@ from orchestra.hosts.doctor.firewalls import open_port_remedy
 from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose, RolePort
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.findings.cluster import NEW_MACHINE_ID
-from orchestra.objects.findings.finding import Finding, join_first_names
+from orchestra.objects.findings.finding import Finding, abbreviate_names
 
 
 class ExaminedHost(NamedTuple):
@@ -114,7 +114,7 @@ def blocked_port_findings(
     for (index, port), callers in sources.items():
         host = hosts[index]
         # A long list is shortened, as in "a, b, c, d and 3 more".
-        names = join_first_names([each.name for each in callers])
+        names = abbreviate_names([each.name for each in callers])
         problem = f"{names} cannot reach {port} at {host.address}, which {port.use} needs"
         is_fatal = port != VXLAN_PORT or any(_needs_tunnel(host, each) for each in callers)
         if not is_fatal:

@@ -13,7 +13,7 @@ from typing import Final
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.doctor.firewalls import open_port_remedy
 from orchestra.hosts.doctor.purpose import WEB_PORTS
-from orchestra.objects.findings.finding import Finding, join_first_names
+from orchestra.objects.findings.finding import Finding, abbreviate_names
 from orchestra.objects.network.exposing import unresolved_warnings
 from orchestra.objects.pods.network import why_no_policies
 from orchestra.objects.pods.readiness import is_ready
@@ -62,7 +62,7 @@ def proxy_findings(nodes: Sequence[core.Node], events: Sequence[core.Event]) -> 
         if unresolved:
             first, *others = unresolved
             # Of many names only the first few are shown, as in "a, b, c, d and 3 more".
-            also = f" (and {join_first_names(others)} too)" if others else ""
+            also = f" (and {abbreviate_names(others)} too)" if others else ""
             yield Finding(
                 unresolved[first][0].message + also, "run `orchestra doctor` as root there", is_fatal=False
             )
@@ -94,7 +94,7 @@ def policy_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
     if unable:
         first, why = next(iter(unable.items()))
         yield Finding(
-            f"network policies are not enforced on {join_first_names(list(unable))} ({first}: {why}), "
+            f"network policies are not enforced on {abbreviate_names(list(unable))} ({first}: {why}), "
             "so pods that a policy selects do not go there",
             "upgrade an old agent, or else run `orchestra doctor` as root there",
             is_fatal=False,

@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 
 from orchestra.base.versions import orchestra_version_of
-from orchestra.objects.findings.finding import Finding, join_first_names
+from orchestra.objects.findings.finding import Finding, abbreviate_names
 from orchestra.pb import core
 
 
@@ -26,9 +26,9 @@ def version_findings(
         if version := orchestra_version_of(node.status.nodeInfo.kubeletVersion):
             by_version[version].append(f"node {node.metadata.name}")
     if len(by_version) > 1:
-        # `join_first_names` shortens a long list, as in "a, b, c, d and 3 more".
+        # `abbreviate_names` shortens a long list, as in "a, b, c, d and 3 more".
         listed = "; ".join(
-            f"{version} on {join_first_names(names)}" for version, names in sorted(by_version.items())
+            f"{version} on {abbreviate_names(names)}" for version, names in sorted(by_version.items())
         )
         yield Finding(
             f"versions differ: {listed}", "finish the upgrade: `orchestra fleet upgrade`", is_fatal=False

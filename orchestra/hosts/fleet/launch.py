@@ -35,7 +35,7 @@ from orchestra.hosts.fleet.restoring import FleetRestore
 from orchestra.hosts.fleet.rolling_changes import RollingChanges, copy_release
 from orchestra.hosts.fleet.ssh.shell import CommandFailed
 from orchestra.hosts.services.layout import AGENT, MASTER, ROLES
-from orchestra.objects.findings.finding import Finding, join_first_names
+from orchestra.objects.findings.finding import Finding, abbreviate_names
 from orchestra.pb import core
 
 
@@ -79,7 +79,7 @@ class Launch:
             if len(fleet.working) < len(fleet.remotes):
                 advice = "if they have new addresses, name them by these"
             raise OrchestraError(
-                f"the masters of {join_first_names(installed_hosts)} are not among the hosts that answer: "
+                f"the masters of {abbreviate_names(installed_hosts)} are not among the hosts that answer: "
                 f"{advice}"
             )
         if self.restore is not None:

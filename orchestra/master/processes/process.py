@@ -3,8 +3,8 @@
 A child runs either an API server, or the scheduler and the controllers. This code runs in the parent
 (`parent.py`); the child's program is `child.py`. The two talk over a "link", a socket for calls in both
 directions (`link.py`). Once in each exchange interval (EXCHANGE_SECONDS) the parent calls the child to
-exchange shared state, such as how much of their limits the API's clients have used (`Charges`). That call is
-also the heartbeat.
+exchange shared state, such as how much of their request rates and open streams each user has used
+(`Charges`). That call is also the heartbeat.
 """
 
 import asyncio
@@ -48,7 +48,7 @@ class ChildProcess:
         self.connections = connections
         self.pid = popen.pid
         self.is_ready = False
-        # How much of their limits the API's clients have used at the master's other processes, as far as this
+        # How much of their request rates the users have used at the master's other processes, as far as this
         # child has not been sent it yet.
         self.pending_charges = Charges()
         # Only its `streams` is used: how many watches, log streams and exec sessions each user has open at

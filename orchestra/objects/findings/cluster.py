@@ -13,7 +13,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from orchestra.objects.findings.finding import Finding, join_first_names
+from orchestra.objects.findings.finding import Finding, abbreviate_names
 from orchestra.objects.findings.paths import path_findings, send_only_nodes
 from orchestra.objects.pods.path_faults import PathFaultType
 from orchestra.pb import api_v1_pb2 as api
@@ -79,7 +79,7 @@ def _is_ready(node: core.Node) -> bool:
 
 
 def _nodes_are(names: Sequence[str]) -> str:
-    return f"nodes {join_first_names(names)} are" if len(names) > 1 else f"node {names[0]} is"
+    return f"nodes {abbreviate_names(names)} are" if len(names) > 1 else f"node {names[0]} is"
 
 
 def _condition_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
@@ -97,7 +97,7 @@ def _condition_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
         fault, remedy = _CONDITIONS[key]
         first, message = next(iter(by_name.items()))
         why = f" ({first} says: {message})" if message else ""
-        yield Finding(f"{fault} on {join_first_names(list(by_name))}{why}", remedy, is_fatal=False)
+        yield Finding(f"{fault} on {abbreviate_names(list(by_name))}{why}", remedy, is_fatal=False)
 
 
 def _machine_id_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
@@ -109,6 +109,6 @@ def _machine_id_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
         boots[node.status.nodeInfo.machineID][node.status.nodeInfo.bootID] = node.metadata.name
     for machine_id, names in boots.items():
         if machine_id and len(names) > 1:
-            listed = join_first_names(list(names.values()))
+            listed = abbreviate_names(list(names.values()))
             problem = f"nodes {listed} have one machine id, so DHCP may give them one address"
             yield Finding(problem, NEW_MACHINE_ID, is_fatal=False)

@@ -5,14 +5,14 @@ fault is fatal, which means that it keeps the cluster from working. The command 
 masters (for the dashboard) call the checks with data that they have already fetched.
 
 In a `ClusterMember`, `reason` is a code for a known problem of that master, and `problem` is a sentence about
-it. `join_first_names` shortens a list for a message, as in "a, b, c, d and 3 more".
+it. `abbreviate_names` shortens a list for a message, as in "a, b, c, d and 3 more".
 """
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from orchestra.objects.findings.finding import Finding, join_first_names
+from orchestra.objects.findings.finding import Finding, abbreviate_names
 from orchestra.pb import api_v1_pb2 as api
 
 # Maps the id of each master that answered a direct request to the member list that this master reported.
@@ -83,7 +83,7 @@ def link_findings(views: Views) -> Iterator[Finding]:
         ]
         if missed:
             yield Finding(
-                f"master {name} does not reach {join_first_names(missed)}", _LINK_REMEDY, is_fatal=False
+                f"master {name} does not reach {abbreviate_names(missed)}", _LINK_REMEDY, is_fatal=False
             )
 
 
@@ -105,9 +105,9 @@ def detour_findings(detours: Sequence[api.Detour], members: Sequence[api.Cluster
         member = by_address.get(address, api.ClusterMember())
         if members and not (member.active or member.leader):
             continue
-        subject = f"nodes {join_first_names(sorted(names))} do" if len(names) > 1 else f"node {names[0]} does"
+        subject = f"nodes {abbreviate_names(sorted(names))} do" if len(names) > 1 else f"node {names[0]} does"
         master = f"master {member.name}" if member.name else "the master"
         problem = f"{subject} not reach {master} at {address}"
         if member.leader and relays[address]:
-            problem += f", which leads; relayed by {join_first_names(sorted(relays[address]))}"
+            problem += f", which leads; relayed by {abbreviate_names(sorted(relays[address]))}"
         yield Finding(problem, _LINK_REMEDY, is_fatal=False)

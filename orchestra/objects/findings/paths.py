@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from orchestra.objects.findings.finding import Finding, join_first_names
+from orchestra.objects.findings.finding import Finding, abbreviate_names
 from orchestra.objects.pods.network import POD_NETWORK
 from orchestra.objects.pods.path_faults import PathFault, PathFaultType, faults_in
 from orchestra.pb import core
@@ -115,7 +115,7 @@ def _findings(fault_type: PathFaultType, reports: list[tuple[str, PathFault]]) -
         problem, remedy = _LOSS_OF_A_PAIR if is_pair else _TEXTS[fault_type]
         percent = round(sum(fault.percent for _, fault in covered) / len(covered))
         yield Finding(
-            problem.format(node=worst, others=join_first_names(sorted(peers[worst])), percent=percent),
+            problem.format(node=worst, others=abbreviate_names(sorted(peers[worst])), percent=percent),
             remedy,
             # Only a fault that keeps the whole cluster from working is fatal.
             is_fatal=False,

@@ -63,6 +63,7 @@ _POLL_INTERVAL_S: Final = 0.25
 _HEADLESS_NAMES_MAX: Final = 1024
 # The messages of Events. Each continues the sentence "node NAME has no pod network: it ...".
 _NO_ROOM: Final = f"serves at most {PORTS_MAX} ports at loopback addresses, and has no room for this Service"
+# "Addresses of their own" are those of the pod network, as opposed to the address of a pod's node.
 _ENDPOINTS_UNREACHABLE: Final = (
     "cannot reach the pods that have addresses of their own. Give the Service the type NodePort"
 )
@@ -80,9 +81,9 @@ class LoopbackServices:
     """Supplies the proxy's routes on a node without a pod network, until `close`.
 
     `record` records an Event about a Service. `save` takes a function that encodes the state to persist, and
-    `stored` is that state from before the agent's restart. Without it, `seed` chooses the block of loopback
-    addresses; the seed differs between the agents of a machine. `idle` means that no container is running, so
-    that none relies on a port, and ports may be chosen again. Raises: OSError.
+    `stored` is that state from before the agent's restart. Without stored state, `seed` chooses the block of
+    loopback addresses; the seed differs between the agents of a machine. `idle` means that no container is
+    running, so that none relies on a port, and ports may be chosen again. Raises: OSError.
     """
 
     def __init__(

@@ -171,7 +171,8 @@ class VolumeReportWriter:
     async def _remove_pods(self, volume: storage.PersistentVolume, node: str) -> None:
         """Force-deletes the volume's pods on `node`, from which the volume has moved since the backup.
 
-        The restored store still has these pods, but they had stopped before the volume moved.
+        A volume moves when its data is copied to another node, or when a replica there takes over. The
+        restored store still has these pods, but they had stopped before the volume moved.
         """
         namespace, claim = claim_of(volume)
         for pod in self._pods.by_index(BY_NODE, node):

@@ -93,7 +93,8 @@ class Cgroups(Serializable):
         # The groups of the containers that share the cgroup _DEFAULT_DEVICES in that controller.
         self._share_devices: set[str] = set()
         # All hierarchies of the machine, including those that enforce no limits, such as cpuset. A container
-        # gets a cgroup in those too if it could write there, or must not see the agent's cgroup.
+        # gets a cgroup in those too if it may manage its cgroups, as one that runs systemd does, or if Pod
+        # Security confines it, so that its /sys/fs/cgroup does not show the agent's cgroup.
         self.hierarchies = Hierarchies()
 
     @classmethod
@@ -151,7 +152,7 @@ class Cgroups(Serializable):
         `top` is the mount point of the hierarchy, and `own` is the agent's cgroup.
         """
         # Every cgroup except the machine's root cgroup has the file cgroup.type. So if `top` has it, the
-        # agent runs in a container.
+        # agent runs in a container. `is_host_root` is about the user: uid 0 outside any user namespace.
         may_use_own = (
             not syscalls.is_host_root() or cgroupfs.is_delegated(own) or os.path.exists(f"{top}/cgroup.type")
         )

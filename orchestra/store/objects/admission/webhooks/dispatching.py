@@ -68,7 +68,7 @@ class WebhookReviewer(Reviewer):
         hooks = attributes.snapshot.memoized(WebhookIndex)
         if hooks is not self._last_index:
             self._last_index = hooks
-            # Discards what has been recorded about the calls of webhooks that are no longer configured.
+            # Forgets the call statistics and the latest failure of webhooks that are no longer configured.
             self.calls.keep_only({each.key for each in hooks.all})
         return any(
             matching_form(each.rules, each.is_equivalent, attributes) for each in hooks.candidates(attributes)
