@@ -253,7 +253,8 @@ class NodeAutoscaler:
         """Adds to each node the labels and taints of its shape that it lacks."""
         shapes = {shape.name: shape for shape in self._provider.shapes if shape.labels or shape.taints}
         unlabeled = set()
-        async for node in iterate_time_sliced(self._informer_of(NODE).list() if shapes else ()):
+        nodes = self._informer_of(NODE).list() if shapes else []
+        async for node in iterate_time_sliced(nodes):
             shape = shapes.get(shape_name(node))
             if shape is None:
                 continue

@@ -259,7 +259,9 @@ def _compile(rule: routes.Rule, front: routes.Front, rejected: Mapping[str, str]
 
     is_conditional = is_pattern or bool(others)
     # A backend's `rules` are the lines of its section in the configuration.
-    snippets = {backend.rules for backend in weights} | set(acls.values() if is_conditional else ())
+    snippets = {backend.rules for backend in weights}
+    if is_conditional:
+        snippets.update(acls.values())
     rejected_snippets = snippets & rejected.keys()
     if rejected_snippets:
         raise UnservableRule(f"HAProxy rejects a rule: {rejected[min(rejected_snippets)]}")

@@ -161,10 +161,11 @@ def _match_first_argument(values: tuple[int, ...], verdict: bytes, otherwise: by
 def _rules(architecture: str, capabilities: int, of_image: bool) -> bytes:
     """Returns the instructions for one architecture, each of which has its own system call numbers."""
     _, clone_number, socket_number = _ARCHITECTURES[architecture]
+    refused = (*_REFUSED, *_REFUSED_TO_IMAGES) if of_image else _REFUSED
     # The verdict for each system call that is not simply allowed, by its number.
     verdicts = {
         number: _REFUSED_CALL
-        for capability, numbers_by_architecture in (*_REFUSED, *(_REFUSED_TO_IMAGES if of_image else ()))
+        for capability, numbers_by_architecture in refused
         if capability < 0 or not capabilities >> capability & 1
         for number in numbers_by_architecture[architecture]
     }
