@@ -1,7 +1,8 @@
-"""Collects the problems of applications and sites (served host names) for `orchestra doctor`.
+"""Collects the problems of applications and sites for `orchestra doctor`.
 
 `orchestra doctor` checks this machine and the cluster, and prints *findings*: faults, each with a `remedy`
-that says what to do. An application is a top-level workload, such as a Deployment, or a standalone pod.
+that says what to do. An application is a top-level workload, such as a Deployment, or a standalone pod. A
+site is an Ingress, a Gateway, a Gateway API route or a Service.
 
 This module makes the same requests as the dashboard, to the leader (the master that runs the controllers):
 first for the overview (`summary`), which lists the problems, and then for the chain of causes of each problem
@@ -71,7 +72,8 @@ async def _finding(session: Session, problem: pb.Problem, *, is_explained: bool)
         except ApiError as error:
             details = [f"It cannot be explained: {error.message}"]
         else:
-            # A chain that ends at a Service would only repeat the finding's text. Pods and events add causes.
+            # Show the chain only if it includes a pod or a warning Event. Otherwise it would only repeat the
+            # finding's text.
             if any(step.ref.kind == "Pod" or step.events for step in diagnosis.steps):
                 details = diagnosis_lines(diagnosis, subject.namespace, session.cluster_flags)
     text = f"{kind} {subject.namespace}/{subject.name}: {problem.text.removesuffix('.')}"

@@ -34,7 +34,7 @@ class FleetOperation:
         self.remotes = [RemoteHost(host, ssh.shell(host), progress, timeout_seconds) for host in hosts]
         # Prints a line that concerns no single host.
         self.print_line = progress.print_line
-        # The client of the cluster. It shares the list above, and so sees when a host is removed from it.
+        # Commands may remove hosts from `self.remotes`. The client gets the list itself so that it sees this.
         self.cluster = SshClusterClient(self.remotes, timeout_seconds)
         self._slots = asyncio.Semaphore(_HOSTS_AT_ONCE)
         progress.begin([each.display_name for each in self.remotes])

@@ -25,8 +25,8 @@ def certificate_finding(obj: ApiObject, status: CertificateStatus, now: int) -> 
         # The Secret has a certificate that Orchestra has not issued.
         remedy = f'renew the Secret "{status.secret}", or delete it so that Orchestra makes one'
     seconds_left = status.expires - now
-    # Warn only in the last fifth of the lifetime, so that a short-lived certificate is reported only well
-    # after its renewal was due.
+    # Orchestra normally renews a certificate when a third of its lifetime is left. Warn only in the last
+    # fifth, or a short-lived certificate would be reported before its renewal is due.
     if status.expires and seconds_left < min(_WARNING_SECONDS, (status.expires - status.begins) // 5):
         when = f"expires in {human_duration(seconds_left)}" if seconds_left > 0 else "has expired"
         why = f": {status.problem}" if status.problem else ""

@@ -28,8 +28,8 @@ USER_NAMESPACES_LABEL = "orchestra.dev/user-namespaces"
 USER_NAMESPACE_REQUIREMENT = "a user namespace for hostUsers: false"
 # The pod annotation that gives host devices to all containers, or with the suffix ".NAME" to one container.
 DEVICES_ANNOTATION = "orchestra.dev/devices"
-# A pod annotation for containers that run on the node's own files instead of an image. With the value `live`,
-# they also see the changes that the node makes to those files later.
+# In Orchestra, a container may have no image. It then sees the node's file system below a writable overlay.
+# If this pod annotation is `live`, it sees that file system directly and read-only, including later changes.
 NODE_FILES = "orchestra.dev/node-files"
 # Admission permanently adds this annotation to a pod whose namespace enforces the Pod Security level
 # `baseline` or `restricted`. The value is that level.

@@ -56,7 +56,7 @@ def plan_compaction(machine: KvStateMachine, retention: Retention) -> Compact | 
         step_end = max(history.revision_of(step), machine.compact_revision + 1)
         return Compact(min(machine.revision - revisions, step_end))
     if history.value_bytes > value_bytes:
-        # The oldest revision that leaves half of the byte limit, but at most `step` events further.
+        # Compact until the remaining values fit into half of the limit, but drop at most `step` events.
         revision = min(history.revision_within(value_bytes // 2, step), machine.revision)
         return Compact(revision) if revision > machine.compact_revision else None
     return None

@@ -3,7 +3,7 @@
 `DefinedKinds.run` watches the CRDs, so the registry normally lags only by moments. Code that must not see any
 lag calls `catch_up` first: API discovery, a request for an unknown kind, and controllers that need all kinds.
 
-A `CustomDefinition` is the parsed form of an established CRD, with an object for each of its versions.
+A `CustomDefinition` is the parsed form of an established CRD. It has a `CustomVersion` for each API version.
 A `GuardedStore` is the key-value store with a deadline on each call; `unguarded` is the store without that.
 `as_api_errors` converts the store's errors to API errors, such as `Expired` for a compacted revision.
 """
@@ -65,7 +65,7 @@ def definition_key(kind: Kind) -> bytes:
 
 
 class DefinedKinds:
-    """One master's cache of the CRDs, which registers and unregisters their kinds. It decodes no schemas."""
+    """One master's cache of the CRDs, which registers and unregisters their kinds."""
 
     def __init__(self, store: GuardedStore, kinds: Registry, rng: random.Random) -> None:
         self._store = store
@@ -100,8 +100,8 @@ class DefinedKinds:
             await self.catch_up()
         if request.kind not in self._kinds:
             raise NotFound("the server could not find the requested resource", kind=request.kind.resource)
-        # The object for the request's API version, taken from the definition when the request was built. A
-        # changed definition has new objects for its versions.
+        # `view` is the `CustomVersion` in which the request is written. A change of the CRD's spec creates
+        # new instances, so one that is not in the current definition is outdated.
         view = request.write_options.view
         definition = self._kinds.definition(request.kind)
         if (

@@ -3,9 +3,9 @@
 `pods/containers/runner.py` calls this for each start of a container, and records the ignored settings as
 Warning Events.
 
-The node's admission check (`admission.py`) has already rejected most pods that need unsupported features. It
-has not seen ephemeral containers, which are refused here. Nor has it seen pods that an earlier release of the
-agent has admitted, which keep running with a warning.
+The node's admission check (`admission.py`) rejects most pods that need unsupported features. Ephemeral
+containers are added after that check, so they are refused here. A pod that was started before an upgrade of
+the agent is not checked again: it keeps running, and only gets the warnings.
 
 In this module, `isolation` is NAMESPACES if containers get Linux namespaces; otherwise they are plain
 processes, for which nothing can be mounted. `unsupported` tells, for each security feature, why the node does
@@ -50,7 +50,6 @@ def with_apparmor_profile(
     # Without `spec.security`, the container simply keeps the agent's own user and privileges.
     if unsupported.apparmor or spec.security is None:
         return spec
-    # The base of the root file system is either an image or the node's own files.
     name = _apparmor_profile(pod, container, is_image=spec.root.base == "image")
     return replace(spec, security=replace(spec.security, apparmor=name))
 
@@ -59,7 +58,8 @@ def _apparmor_profile(pod: core.Pod, container: core.Container, *, is_image: boo
     """Returns the name of the container's AppArmor profile, or "" for none.
 
     As under containerd, a container that runs an image gets the default profile unless its manifest chooses
-    another. A container that runs on the node's own files gets none by default.
+    another. A container whose root is the node's file system, such as one without an image, gets none by
+    default.
     """
     profile = restrictions.apparmor_of(pod, container)
     if profile.type == "Localhost":

@@ -1,10 +1,12 @@
 """The guard: a shell that kills the node's containers when their parent process, the spawner, has died.
 
-Containers must not outlive the spawner. Some pods must never run twice, so they run only while the node holds
-a time-limited lease from the control plane. When it expires, the spawner has to kill them, because the
-cluster may then start them on another node. A container with Orchestra's pause process as PID 1 dies with the
-spawner, by PR_SET_PDEATHSIG. That is not enough where the container's own program is PID 1, because the
-kernel clears that setting when a process changes its user, as PostgreSQL does.
+Containers must not outlive the spawner, because it enforces the node's lease. The control plane renews that
+lease while it can reach the node. After it expires, the cluster may start the node's StatefulSet pods on
+another node, so the spawner kills them to keep two copies from running at once.
+
+A container with Orchestra's pause process as PID 1 dies with the spawner, by PR_SET_PDEATHSIG. That is not
+enough where the container's own program is PID 1, because the kernel clears that setting when a process
+changes its user, as PostgreSQL does.
 
 The "node tag" is a random number for the node. The spawner and its descendants inherit a "mark", a value of
 the unused resource limit RLIMIT_LOCKS that is derived from the node tag. `process_tags` finds them by it
@@ -34,7 +36,7 @@ _SWEEP = (
 class GuardProcess:
     """Manages the guard's process.
 
-    The guard inherits the spawner's mark, so an agent that kills what a dead spawner has left finds it too.
+    The guard inherits the spawner's mark, so `process_tags.leftovers` lists it along with the containers.
     """
 
     def __init__(self) -> None:

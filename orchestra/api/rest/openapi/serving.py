@@ -7,8 +7,9 @@ documents are proxied. `add_openapi` in `__init__.py` loads this module with the
 
 A `RestRoute` is a resource or subresource in one API version, such as `pods/log` in `v1`. `Routes` looks them
 up. A `Resource` is a kind in one API version. Its attribute `stored` is the `Kind`, which all of the kind's
-versions share. `Members` are the (name, JSON) entries of `paths` or `definitions`, with a None wherever their
-encoding may pause. `Steps` is a generator that yields wherever other tasks may run, and returns its result.
+versions share. `Members` iterates over the (name, JSON) entries of a document's `paths` or `definitions`.
+During long work it also yields None, so that the consumer can let other tasks run. `Steps` is a generator
+that yields for the same purpose, and returns its result.
 """
 
 import asyncio
@@ -47,9 +48,8 @@ V2_PROTOBUF: Final = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf
 _V2_PROTOBUF_LEGACY: Final = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf"
 # The value of `wbits` that makes zlib use the gzip format.
 _GZIP: Final = 16 + zlib.MAX_WBITS
-# The encoders yield a document in pieces: mostly one path or definition each, or b"" for a None in `Members`.
-# Other tasks may run after this many pieces, which take a few milliseconds. A piece that is longer than
-# _SLICE_BYTES counts as several.
+# The encoders yield a document in pieces, such as one path or one definition. Other tasks may run after this
+# many pieces, which take a few milliseconds. A piece that is longer than _SLICE_BYTES counts as several.
 _PIECES_PER_STEP: Final = 8
 # The most compressed bytes to decompress at once, and the most plain bytes to compress at once.
 _CHUNK_BYTES: Final = 8 << 10
@@ -130,8 +130,8 @@ class OpenApi:
             case ["apis", group, version]:
                 service = await aggregator.find(group, version)
                 if service is not None:
-                    # Orchestra also implements the metrics API itself. So if the APIService is that of a
-                    # metrics server which is unreachable, the last argument answers instead.
+                    # `forward` falls back to `_answer_local_v3` only if the server is the metrics server and
+                    # is unreachable. Orchestra has its own implementation of the metrics API.
                     return await aggregator.forward(call, service, partial(self._answer_local_v3, root))
         return await self._answer_local_v3(root, call)
 

@@ -74,14 +74,13 @@ class GarbageCollector:
         self.queue: WorkQueue[ObjectKey] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self._apis = apis
-        # These are called when a remote object changes, when a remote kind has been listed, and when an
-        # object's server is no longer watched.
+        # `on_unwatched` is called for each cached remote object when the watch of its kind is stopped.
         apis.on_change = self._changed
         apis.on_kind_listed = self._remote_kind_listed
         apis.on_unwatched = self._queue_waiting_owners
-        # Before it returns, `subscribe_all` below calls `_changed` for the objects that are already cached,
-        # which then finds this mapping empty. That is harmless, because the keys that `all_keys` returns are
-        # queued when the controller starts.
+        # `subscribe_all` below calls `_changed` before it returns, so this attribute must already exist.
+        # Those calls find no owners in it. That is harmless, because the controller checks all objects
+        # (`all_keys`) when it starts.
         self._caches: Mapping[Kind, Informer] = {}
         # For each kind of which an object has had an owner: the (group, kind) of those owners. Only the
         # caches of these kinds are searched for dependents.

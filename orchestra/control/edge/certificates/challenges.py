@@ -28,8 +28,9 @@ from orchestra.pb import routes_v1_pb2 as routes
 _PATH: Final = "/.well-known/acme-challenge/"
 # How long the nodes may take to apply the rules.
 _APPLY_SECONDS: Final = 60
-# The creation time of the rules' source. The table uses the oldest definition of a front, so any other wins.
-_YOUNGEST: Final = 2**62
+# The creation time that the challenges' source gets, far in the future. If an Ingress or a Gateway defines
+# the same front, the table then uses that definition, because it prefers the oldest source.
+_FAR_FUTURE: Final = 2**62
 
 
 class ChallengeNotServed(AcmeError):
@@ -71,8 +72,8 @@ async def _why_not_served(edge: Edge, source: str, fronts: Sequence[str]) -> str
         return f"a node has not applied it within {_APPLY_SECONDS} s"
     finally:
         unsubscribe()
-    # A conflict records that rules of this source are not served, and its `winner` is the source that is
-    # served instead. Without a winner, they were left out because the host would exceed its limit of rules.
+    # A conflict is about rules of this source that the table has left out. Its `winner` names the source
+    # whose rule is served instead, or is "" if the host would exceed its limit of rules.
     if any(not conflict.winner for conflict in edge.table.conflicts_of(source)):
         return "the host has too many rules"
     statuses = [edge.proxies.front_status(front) for front in fronts]
@@ -101,14 +102,14 @@ async def serving_challenges(
         # Nothing listens on port 80 yet, so the challenge opens it.
         fronts = [node_front_name(80)]
         own_fronts = [routes.Front(name=node_front_name(80), port=80)]
-    # This source's rules for each host name on each front.
+    # A `HostPart` holds the rules that this source adds to one host name on one front.
     hosts: dict[HostKey, HostPart] = {}
     for host, token, text in answers:
         path = routes.Match(type=routes.Match.EXACT, value=_PATH + token)
         rule = routes.Rule(source=source, path=path, answer=routes.Answer(status=200, text=text))
         # `rank_rule` gives a rule its precedence. Rules of the tier CHALLENGE come before all others.
         hosts |= {HostKey(front, host): HostPart([rank_rule(rule, Tier.CHALLENGE)]) for front in fronts}
-    edge.table.put(SourceRoutes(source, _YOUNGEST, hosts, own_fronts))
+    edge.table.put(SourceRoutes(source, _FAR_FUTURE, hosts, own_fronts))
     try:
         if why := await _why_not_served(edge, source, fronts):
             raise ChallengeNotServed(f"the authority's challenge cannot be answered on port 80: {why}")

@@ -4,9 +4,10 @@ A master is a control plane server. With the embedded store, which replaces an e
 one `Member` of a Raft group, and that member creates its election. `LeaderElection` and `LeaderTerm` are the
 interfaces that masters use with either type of store. Keys, comparisons and transactions follow etcd's API.
 
-Once its master has called `won`, a member writes its name to LEADER_KEY whenever it becomes the Raft leader.
-All writes of that master's controllers have the precondition ("guard") that the key still has the revision of
-that write. So the store refuses them as soon as the next leader has written its own name.
+A master joins the election by awaiting `MemberElection.won`. From then on, its member writes its name to
+LEADER_KEY whenever it becomes the Raft leader. All writes of that master's controllers have the precondition
+("guard") that the key still has the revision of that write. So the store refuses them as soon as the next
+leader has written its own name.
 
 A "Raft term" is a term of the Raft algorithm. A master's "term" (`MemberTerm`) is the period from that write
 until the master loses the Raft leadership or the key changes. It lies within one Raft term.

@@ -36,9 +36,9 @@ class ConfigChecker:
 
     def __init__(self, folder: Path, program: Sequence[str], version: Version) -> None:
         self._scratch = folder / "check"
-        # The working directory of the check, with a symbolic link to each file in `_scratch`. HAProxy calls
-        # getcwd(3), which would fail in `_scratch` if that is in another mount namespace. It can be,
-        # because `folder` is a link to a volume of the pod that runs HAProxy.
+        # `folder` is a symbolic link to a volume of HAProxy's pod, which may be mounted only in another mount
+        # namespace. HAProxy calls getcwd(3), which would fail there. So the check runs in this ordinary
+        # directory, which has a symbolic link to each file in `_scratch`.
         self._links = folder.with_name(f"{folder.name}-check")
         self._program = program
         # Each checked configuration begins with the real sections `global` and `defaults`, and a frontend.

@@ -1,8 +1,9 @@
 """Starts an image's program as PID 1 in a pod with `hostUsers: false`, which takes two processes.
 
 The pod's user namespace has to own the PID namespace, or root in the container could neither mount /proc nor
-enter that namespace. So PID 1 is forked without the node's privileges. A second process in its PID namespace
-has them, builds the root file system, and exits. PID 1 then enters that root, as `kubectl exec` would.
+enter that namespace. So PID 1 is forked inside the user namespace, where it is not root on the host. A second
+process joins its PID namespace but stays root on the host, builds the container's root file system, and
+exits. PID 1 then enters that file system, as `kubectl exec` would.
 
 This runs in the spawner, the parent of all containers. A `ProcessConfig` is a dict that describes the process
 to start.
@@ -80,7 +81,7 @@ def start(
                         # With this socket, `run` only builds the root, sends its mount namespace, and exits.
                         "hand_over_fd": building.fileno(),
                     }
-                    # This process enters `users` only after it has built the root with the node's privileges.
+                    # This process enters the user namespace only after it has built the root file system.
                     run(builder_config, -1, users)
         except OSError:
             os.kill(pid_1, signal.SIGKILL)
