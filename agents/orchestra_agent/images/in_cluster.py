@@ -106,7 +106,8 @@ class ClusterImages(NodeImages):
             return set()
         present = {(name, each.id.partition("@")[2]) for each in self.list_images() for name in each.names}
         for tag in tags:
-            # Even if the tag is current, a running pull may be about to point it at an older image.
+            # While a pull runs, mark the tag even if the local image is current. The pull may have resolved
+            # the tag before it moved, and would then store the older image under this name.
             if (tag.name, tag.digest) not in present or self._pulls:
                 try:
                     self.mark_tag_outdated(tag.name)
@@ -135,8 +136,8 @@ class ClusterImages(NodeImages):
                     only_folders=False,
                 ) as job,
             ):
-                # The puller's first reply describes the image. Its "base" is `labels.NODE` for a pushed
-                # folder. Leaving the block cancels the download.
+                # The puller's first reply describes the image. For a pushed folder, "base" is `labels.NODE`,
+                # which means that it runs on top of the node's files. Leaving the block cancels the download.
                 return bool((await job.receive()).get("base") == labels.NODE)
         except (OSError, FormatError, ImageFailure) as error:
             # The pull will fail in the same way, and that error appears in the pod's status.

@@ -93,8 +93,8 @@ class ApiServer:
         self._store = objects
         self._info = info
         self._forwarding = Forwarding(info.name, leader, tls)
-        # Returns the signer of the ServiceAccount tokens that a node gets together with its pods. The
-        # default, `no_token`, signs none, so that the agent requests each token itself.
+        # Creates the function that signs a pod's first ServiceAccount token, which the leader sends to the
+        # agent along with the pod. With the default, `no_token`, the agent has to request each token itself.
         self.token_signer: Callable[[Informers], PodTokenSigner] = lambda informers: no_token
         self._agents = AgentsService(info.name, leader, leader_changed, self._forwarding)
         self._server = RpcServer(
@@ -119,8 +119,8 @@ class ApiServer:
         add = partial(self._server.add, around=self._with_routing)
         # Opens the streams to agents that calls such as logs and exec need.
         self.pod_streams = PodStreams(objects, lambda: self.hub, self._forwarding)
-        # Makes the master's own requests to webhooks and aggregated API servers. `objects.remote` is the
-        # object store's client for calling webhooks, and sends its requests through this too.
+        # Sends the master's own HTTP requests to webhooks and aggregated API servers. It is also installed as
+        # the transport of `objects.remote`, the client with which the object store calls webhooks.
         self.outbound = objects.remote.transport = Outbound(objects, self.pod_streams, leader_changed)
         add(services["Logs"], LogsService(self.pod_streams))
         add(streams.DESCRIPTOR.services_by_name["Streams"], StreamsService(objects, self.pod_streams))

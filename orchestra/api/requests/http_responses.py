@@ -1,7 +1,7 @@
 """Reads an HTTP/1.1 response from a `ByteStream` with h11.
 
-The REST API's proxy to pods and the API server's client for webhooks (`outbound/`) share it. The stream is
-the connection to the pod or the webhook, which an error message calls "it".
+The REST API's proxy to pods uses it, and so does the API server's client for webhooks. The stream is the
+connection to the pod or the webhook.
 """
 
 import asyncio

@@ -106,9 +106,9 @@ class MetricsService:
     async def Stats(self, request: metrics.StatsRequest, context: Context | None = None) -> metrics.NodeStats:
         """Returns the measurements of one node. Raises: ApiError.
 
-        `request.detail` chooses among them: `counters` such as the CPU time of the node, its pods and their
-        containers, the current usage of the `pods`, or the `exposition`, which is the agent's own metrics in
-        Prometheus' text format.
+        `request.detail` selects which fields of the response are filled: `counters` (such as the CPU time of
+        the node, its pods and their containers), `pods` (each pod's current usage), or `exposition` (the
+        agent's own metrics in Prometheus' text format).
         """
         hub = self._hub()
         # The name may have the form that the `proxy` subresource accepts, `[SCHEME:]NAME[:PORT]`.
@@ -117,8 +117,8 @@ class MetricsService:
             return metrics.NodeStats.FromString(await self._forward("Stats", request, context))
         # This raises Unavailable if the agent is not connected.
         session = session_of_node(hub, node)
-        # The detail HEALTH only checks that the agent is connected. READINGS is reserved for the leader's own
-        # queries, with which it records the history of usage.
+        # HEALTH only checks that the agent is connected. READINGS asks for the usage since the previous such
+        # query, so a client's query would leave a gap in the usage history that the leader records with it.
         if (
             request.detail in (metrics.HEALTH, metrics.READINGS)
             or request.detail not in metrics.Detail.values()
@@ -154,7 +154,8 @@ class MetricsService:
         by_labels, by_fields = parse_selectors(kind, request.label_selector, fields)
         # A request asks for pages by setting a `limit`.
         if wants_pages(request):
-            # A usage entry is smaller than its Node or Pod, so a page of objects that fits is small enough.
+            # This limits the total size of the Nodes or Pods. That also limits the response, because each
+            # usage entry is smaller than the object that it describes.
             page = await list_bounded_page(
                 self._objects,
                 kind,

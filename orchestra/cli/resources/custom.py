@@ -66,8 +66,9 @@ async def load_with_custom_kinds(
         if loaded.by_name or needed_types - {(kind.api_version, kind.kind) for kind in kinds}:
             try:
                 served = await session.custom_kinds()
-                # The first match wins. A verb that only needs the objects' names does not apply the
-                # manifests' definitions, so the server's take precedence.
+                # If a kind is in both lists, its first entry is used. Normally that is the manifests'
+                # version, which is about to be applied. With `by_name` nothing is applied, so it is the
+                # server's.
                 kinds = [*served, *kinds] if loaded.by_name else [*kinds, *served]
             except NotSupported as error:
                 remedy = error.message

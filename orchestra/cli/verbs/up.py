@@ -9,8 +9,8 @@ in `hosts/local`, by these classes:
 - `HAProxyProvider` downloads HAProxy, which serves Ingresses, if the machine has none.
 - `LocalhostIngresses` creates Ingresses with names such as `web.localhost` for web Services.
 
-While nothing needs its attention, `up` "hibernates" to free its memory: it replaces itself with a tiny
-program, and continues as `up_resume.py` when there is work again.
+Once the cluster is up and idle, `up` "hibernates" to free its memory: it execs a small program that only
+waits. That program execs `up_resume.py` when there is work again, such as restarting a child that has exited.
 
 A `Session` is one run of a command, with its options and its output. `progress.say` prints a line that stays,
 and `progress.show` prints one that the next line overwrites.
@@ -217,7 +217,8 @@ async def _bring_up(
         await wait_for_nodes(client, cluster, progress.show)
         progress.say(await _describe_listeners(client, cluster))
         if paths_with_orchestra_entries(os.environ):
-            # A kubeconfig may have entries for an earlier local cluster, which need this one's credentials.
+            # The user's kubeconfig may still have entries for an earlier cluster at the same address. Update
+            # them with this cluster's CA certificate and credentials.
             from orchestra.cli.kubeconfig.renewal import KnownCluster, renew_entries, warn_of_stopped_cluster
 
             known = KnownCluster(list(cluster.servers.values()))
@@ -341,7 +342,7 @@ COMMANDS = (
             INSECURE,
             # Whether pods get addresses of their own, and whether traffic between nodes always uses VXLAN.
             NETWORK,
-            # Whether containers run their images, or programs of the node.
+            # With --images=ignore, containers run their commands from the node's files instead of an image.
             IMAGES,
             # The file with the mirrors and credentials of image registries.
             REGISTRIES,

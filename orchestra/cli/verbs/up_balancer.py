@@ -1,9 +1,10 @@
 """The TCP load balancer in front of the masters (control plane servers) of `orchestra up --masters 3`.
 
 It gives a local cluster one port that survives the loss of a master, so that a kubeconfig can name a single
-address. It needs no privileges, and forwards the bytes without terminating TLS. `orchestra up` runs this
-module as a process of its own, because `up` replaces itself with a tiny program while it is idle, to free its
-memory. The arguments are the HOST:PORT to listen on, followed by the HOST:PORT of each master.
+address. It needs no privileges, and forwards the bytes without terminating TLS.
+
+It runs as a separate process, because `orchestra up` frees its own memory when idle by calling exec(), which
+would end the balancer. The arguments are the HOST:PORT to listen on, and then the HOST:PORT of each master.
 """
 
 import asyncio
@@ -41,9 +42,9 @@ async def _run(address: str, masters: list[str], stop: asyncio.Event) -> int:
     except OSError as error:
         print(f"error: cannot listen on {address}: {error.strerror}", file=sys.stderr)
         return 1
-    # A master admits local processes of its own system user without credentials. Any user can connect through
-    # this process, so the master must not admit it that way. `marked_as_relay` tells the master so, by
-    # setting one of this process's resource limits to a special value that the master reads.
+    # A master requires no credentials on a connection from a local process of its own Unix user, such as this
+    # one. But any user can connect through this process. So `marked_as_relay` sets the otherwise unused
+    # RLIMIT_LOCKS to 0, which tells the master to require credentials on this process's connections.
     with listener, marked_as_relay():
         await first_of(stop.wait(), _MasterBalancer(masters).serve(listener))
     return 0

@@ -9,14 +9,17 @@ The "subject" is what the user asks about: a URL, an object, or a manifest. Its 
   process computes it by simulating the scheduler (`control/why`), so that it also covers manifests that are
   not applied.
 
-A placement is a `SchedulingResult`. Its `asked` is the object in question, its `fits` is whether the pods get
-nodes (None if unknown), and its `hidden` names the kinds that the user may not list.
+A placement is a `SchedulingResult`, with these attributes:
+
+- `asked`: the pod or workload that the user has asked about.
+- `fits`: whether its pods get nodes, or None if that is unknown.
+- `hidden`: the kinds that the simulation needs, but that the user may not list.
 
 A `ClusterReader` caches the cluster's objects for the simulation, and collects notes on what the user may not
 read. Its `stored` lists the objects of a kind, and its `may_list` is false once such a list was forbidden.
 
-An answer may suggest commands. They repeat `session.cluster_flags` (--context and --server), and need not
-name the `implicit_namespace`, which is the user's default.
+The output may suggest commands to run next. Those get the user's --context and --server flags
+(`session.cluster_flags`), and omit -n for the user's default namespace (`implicit_namespace`).
 """
 
 import re
@@ -115,7 +118,8 @@ def _load_manifests(session: Session) -> dict[str, list[ApiObject]]:
 async def _as_applied(session: Session, cluster: ClusterReader, obj: ApiObject) -> ApiObject:
     """Returns a manifest's object as `apply` would store it, with its defaults.
 
-    A pod that differs from the stored pod is returned as it is written, and so is simulated as a new pod.
+    The exception is a pod that `apply` would create or change. It is returned as the manifest has it, so that
+    the simulation treats it as a new pod.
     """
     metadata = obj.metadata
     is_pod = kind_of(obj) is POD
@@ -168,9 +172,9 @@ async def _simulate_scheduling(
     results = await explain_scheduling(cluster, objects, files, may_write=True)
     for index, result in enumerate(results):
         if result.hidden and result.fits is False:
-            # The user may not list all that the simulation needs, so this adds the real scheduler's Event
-            # about the node that comes closest to fitting the pod. `answer.pod` is the pod that the user has
-            # named, or else the workload's first pod that gets no node.
+            # The simulation is incomplete, so also show the real scheduler's view: it records an Event that
+            # names the node on which a pending pod comes closest to fitting. `answer.pod` is the pod that the
+            # user has named, or else the workload's first pod that gets no node.
             results[index] = replace(result, event=await nearest_node_message(session, result.answer.pod))
     known = {node.metadata.name for node in await cluster.stored(NODE)}
     unknown = sorted(set(session.options.node) - known)
@@ -206,7 +210,7 @@ class _SubjectAnswer(NamedTuple):
             return placement
         if self.placement.fits and not session.options.node:
             return f"{summary_sentence(self.placement)}\n\n{chain}"
-        # Whether the diagnosis shows a cause besides scheduling: a container, or a broken claim.
+        # Whether the diagnosis shows a cause besides scheduling: a container, or a PersistentVolumeClaim.
         has_other_cause = any(
             step.container or (step.ref.kind == "PersistentVolumeClaim" and step.state == BAD)
             for step in self.diagnosis.steps

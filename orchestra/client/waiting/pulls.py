@@ -38,8 +38,9 @@ class PullReporter:
         self._show = show
         self._failed = failed
         self._advanced = advanced
-        # The most megabytes seen so far, by node and by the message's text before the progress, which names
-        # the image. It is the maximum, so that a pull that keeps restarting does not count as progress.
+        # The most megabytes seen so far, by node and image. A message looks like `pulling image "web": 1.5 of
+        # 9.0 MB`, and its part before the last ": " stands for the image. Only a new maximum counts as
+        # progress, so that a pull that keeps restarting does not.
         self._megabytes_max: dict[tuple[str, str], float] = {}
         # The failure messages that have been reported.
         self._reported_failures: set[str] = set()

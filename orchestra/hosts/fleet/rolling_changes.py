@@ -69,7 +69,8 @@ class RollingChanges:
         upgraded = list[tuple[RemoteHost, str]]()
         # Hosts with only an agent come first, then the masters, and the one that leads them last.
         for remote in await fleet.in_restart_order(targets):
-            # If an earlier upgrade was interrupted, the last release known to be healthy is the fallback.
+            # `fallback` is set only if an earlier command was interrupted before its health check had passed.
+            # It names the release that the host ran before that command.
             former_release = remote.installed.fallback or remote.installed.release
             if await fleet.run_on(remote, partial(self.apply, release=targets[remote])):
                 upgraded.append((remote, former_release))

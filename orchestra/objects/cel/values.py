@@ -4,9 +4,9 @@ bool, int, float, str, bytes, None, list and dict represent themselves, so that 
 `bool` and `Uint` are subclasses of `int`, so code that must distinguish them compares `type(value)`.
 
 A value's "kind" is the name of its CEL type, such as "int" or "map". A `run` is one evaluation of an
-expression. Functions that take it charge their time to it in units of "work": a measure that Orchestra limits
-in addition to Kubernetes' cost, for operations that are slow but cost little (see `budget.py`). At that
-limit, `run.charge_work` raises an exception, which ends the evaluation.
+expression. Kubernetes limits its CEL cost, but some slow operations add almost nothing to that cost, such as
+comparing two large objects. So Orchestra also counts "work", of which one unit is about one value visited.
+`run.charge_work` adds to that count, and raises an exception when it exceeds its limit (see `budget.py`).
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -116,7 +116,7 @@ class Lazy(MapView):
         if key not in self._functions:
             return default
         if key not in self._computed:
-            # Detects a cycle: a field's expression can refer to that same field through dyn().
+            # If the field's expression refers to the field itself, that nested call finds this error.
             self._computed[key] = EvalError(f"the variable {key} depends on itself")
             try:
                 self._computed[key] = self._functions[key]()
@@ -249,7 +249,8 @@ def equal_maps(run: EvalRun, left: Mapping[Any, Any], right: Mapping[Any, Any]) 
         run.charge_work(2)
         left_value = left.get(key, ABSENT)
         right_value = lookup(right, key)
-        # The MapView of an API object also lists the keys of null fields, whose values are ABSENT.
+        # Iterating over the MapView of a JSON object also yields its null fields, but `get` treats them as
+        # missing.
         if left_value is ABSENT or right_value is ABSENT:
             if left_value is not right_value:
                 return False

@@ -7,9 +7,6 @@ therefore *widened*: it returns an error for every path that begins with the pat
 
 Rules are widened in two places. The control plane does it for patterns that the RE2 library rejects. The
 daemon on each node does it for those that HAProxy, the proxy that serves the rules, rejects.
-
-The diagnosis of why a URL fails (`control.insight.route_checks`) assumes that a pattern may match the URL if
-the URL's path begins with the pattern's literal prefix.
 """
 
 import re
@@ -98,14 +95,16 @@ def serving_order(rules: Sequence[RuleOutline]) -> list[int]:
     """
     namespaces = [each.source.partition("/")[2].partition("/")[0] for each in rules]
     starts = [each.start.rstrip("/").lower() for each in rules]
-    # Maps the start of each widened rule to the indexes of the last valid rules that it would hide, in
-    # descending order. Two rules of different namespaces suffice: one is not in the widened rule's namespace.
+    # For the start of each widened rule, up to two indexes of valid rules that it would hide: the last such
+    # rule, and then the last one whose namespace differs from that rule's. Whichever namespace the widened
+    # rule is in, the last hidden rule of another namespace is one of these two.
     hidden: dict[str, list[int]] = {starts[index]: [] for index, each in enumerate(rules) if each.is_widened}
     for index in reversed(range(len(rules))):
         if rules[index].is_widened:
             continue
-        # These are the starts of the widened rules that would hide this rule. A widened rule starts with its
-        # pattern's `literal_prefix`, which is the `literal_start`, or one character shorter, or empty.
+        # A widened rule counts as hiding this rule if its start is one of these three. They are the starts
+        # that this rule could get if it were widened itself. For example, `literal_prefix` returns "/ab" for
+        # `/ab.*`, "/a" for `/ab?`, and "" for `/ab|/c`.
         for start in (starts[index], starts[index][:-1].rstrip("/"), ""):
             last = hidden.get(start)
             if last is not None and len(last) < 2 and (not last or namespaces[last[0]] != namespaces[index]):

@@ -58,7 +58,7 @@ class Reboot:
     ready: dict[str, int] = field(default_factory=dict)
 
     def at(self, stage: str, now: int, message: str = "") -> "Reboot":
-        """Returns a copy that has entered `stage` at `now`, without the state that this stage cannot use."""
+        """Returns a copy that has entered `stage` at the time `now`."""
         cordoned = self.cordoned and stage in (DRAINING, REBOOTING)
         ready = {} if stage in ENDED else self.ready
         return replace(self, stage=stage, since=now, message=message, cordoned=cordoned, ready=ready)

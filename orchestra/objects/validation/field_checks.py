@@ -25,7 +25,7 @@ def with_paths(path: str, items: Iterable[T]) -> Iterable[tuple[str, T]]:
 
 
 def check_supported(errors: FieldErrors, path: str, value: str, supported: Sequence[str]) -> bool:
-    """Checks that a value is supported, and returns whether it is. "" is unsupported rather than missing."""
+    """Reports an "Unsupported value" error unless `value` is in `supported`. Returns whether it is."""
     if value not in supported:
         errors.not_supported(path, value, supported)
     return value in supported

@@ -8,10 +8,12 @@ The proxy also reports how long each Service has been idle.
 
 A port is represented by its `PortBalancer`, which spreads traffic over the endpoints. Its `route` has the
 Service and the endpoints' addresses, and `used_at` is the event loop time of its last traffic, or 0. Its
-*gate* tracks whether traffic must be held, and holds the TCP connections; datagrams are queued here. A gate
-`is_asleep` while the Service sleeps and the port has no endpoint, `is_shut` until an endpoint accepts
-connections, and `holds` traffic until this module releases it, which opens the gate. `proxy.py` loads this
-module for the first Service that can sleep.
+`gate` holds the TCP connections, whereas datagrams are queued here. A gate has three flags, which are all set
+when the Service falls asleep, and are cleared in this order:
+
+1. `is_asleep` is cleared when the Service wakes up or the port gets an endpoint.
+2. `is_shut` is cleared when an endpoint accepts connections, or at once if no connection is held.
+3. `holds` is cleared when this module calls `gate.release`. Only then is the gate open to traffic.
 """
 
 import asyncio
@@ -122,8 +124,9 @@ class SleepingPorts:
         idle_ms = {}
         for service in services:
             namespace, _, name = service.partition("/")
-            # `listens` is False if the proxy has left the port to a pod in the node's network namespace. The
-            # proxy cannot see that pod's connections, so the port counts as in use.
+            # `listens` is False if a pod in the node's network namespace needs this port number, so that the
+            # proxy must not bind it. Clients then bypass the proxy, which has to assume that the port is
+            # busy.
             times = [
                 now
                 if port.open_connections or port in self._datagrams or not port.route.listens

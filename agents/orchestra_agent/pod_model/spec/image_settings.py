@@ -24,8 +24,8 @@ _SIGNAL_MAX: Final = 64
 def image_variables(image: UnpackedImage, node_variables: Mapping[str, str]) -> dict[str, str]:
     """Returns the environment that a container of this image starts from, before the manifest's is added.
 
-    `node_variables` is the environment of containers that run on the node's own files instead of an image. It
-    also applies to a pushed folder.
+    `node_variables` is the environment for programs that are installed on the node. A pushed folder runs such
+    programs, so it gets these variables as its defaults. Any other image gets only a default PATH.
     """
     # Malformed entries are skipped: those without a name, without "=", or with a zero byte.
     from_image = dict(
@@ -36,11 +36,11 @@ def image_variables(image: UnpackedImage, node_variables: Mapping[str, str]) -> 
 
 
 def kept_variables(image: UnpackedImage, variables: Mapping[str, str]) -> Mapping[str, str]:
-    """Returns the image's variables that the agent must not override, such as Next.js's HOSTNAME=0.0.0.0.
+    """Returns those of `variables` that take precedence over the agent's generated HOSTNAME, HOST and PORT.
 
-    The agent generates variables such as HOSTNAME, HOST and PORT. `variables` is the environment that the
-    container starts from, and normally all of it is kept. But an image that `orchestra push` has built
-    expects the generated values, whatever its base image sets.
+    `variables` is the result of `image_variables`. Normally all of them take precedence: for example, a
+    Next.js image sets HOSTNAME=0.0.0.0 as the address to listen on. None does if `orchestra push` has built
+    the image, because its program expects the generated values, whatever its base image sets.
     """
     is_pushed = is_pushed_folder(image) or image.config.labels.get(labels.BUILT_BY) == labels.PUSH
     return {} if is_pushed else variables
@@ -60,9 +60,9 @@ def expects_port_variables(container: core.Container, config: ImageConfig) -> bo
 def listening_address(container: core.Container, pod_address: str) -> str:
     """Returns the value of HOST for an image's program in a pod with its own network namespace.
 
-    If the manifest does not mention HOST, the value is the wildcard address: a server that happens to read
-    the variable must still listen on localhost, as it would without it. A manifest that mentions HOST may
-    advertise it to other pods, so it gets the pod's address.
+    If the manifest mentions HOST, the program may advertise the value to other pods, so it is the pod's
+    address. Otherwise it is the wildcard address, because a server that binds to $HOST would not be reachable
+    on localhost if it got the pod's address.
     """
     texts = (*container.command, *container.args, *(entry.value for entry in container.env))
     if any(re.search(r"\bHOST\b", text) for text in texts):

@@ -21,7 +21,8 @@ from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra_agent.server.autoscaling.spikes import RISE_SPANS, SpikeDetector
 
 SAMPLE_NS: Final = NS_PER_SECOND // 2
-# The shortest window, except around a sharp rise. Also, a query gets no pods if the last sample is older.
+# The shortest window of a regular report. The report of a sharp rise covers only the rise, and may be
+# shorter.
 WINDOW_NS_MIN: Final = 5 * NS_PER_SECOND
 # A container's first seconds do not count. Otherwise the work of starting new pods would call for more pods.
 WARM_UP_NS: Final = 5 * NS_PER_SECOND
@@ -77,8 +78,8 @@ class _ContainerHistory:
         self.counts_from_ns = now_ns + WARM_UP_NS - min(max(sample.age_ns, 0), WARM_UP_NS)
         self.cpu = SpikeDetector(_CPU_FLOOR_MILLIS)
         self.memory = SpikeDetector(_MEMORY_FLOOR_KIB)
-        # RISE_SPANS are the lengths of rises, in samples, that the detector looks for. This keeps enough
-        # points for the longest, which is the last.
+        # RISE_SPANS lists, in ascending order, for how many samples a rise can last to be detected. Enough
+        # points are kept to compute the mean over the longest such rise.
         self.cpu_points = deque([_CpuPoint(now_ns, 0)], maxlen=RISE_SPANS[-1])
         # The start of the next report's window, and the start of the last report's window.
         self.next_window_start = self.last_window_start = self.cpu_points[0]
@@ -98,7 +99,8 @@ class _ContainerHistory:
         # The detector gets the millicores used since the previous sample. `span` is the length of a sharp
         # rise in samples, or 0 without one.
         span = self.cpu.add(spent_ns * 1000 // max(1, now_ns - then_ns))
-        # The first sample of a rise is left out, because the rise has begun somewhere within it.
+        # Each sample covers the interval since the previous one. A rise began partway through its first
+        # interval, which would lower the mean, so `rise_ns` leaves that interval out.
         self.rise_ns = now_ns - self.cpu_points[-span].at_ns if span else 0
         memory_span = self.memory.add(sample.memory_bytes >> 10)
         return span > 0 or memory_span > 0
@@ -106,8 +108,8 @@ class _ContainerHistory:
     def start_of(self, window_ns: int) -> _CpuPoint:
         """Returns the start of a window that ends now and has about this length.
 
-        If the length is 0 or exceeds the kept samples, the window starts at the last report. If that window
-        would be too short, it starts where the last report's window did.
+        If the length is 0 or exceeds the kept samples, the window starts at the last report. If that report
+        is less than WINDOW_NS_MIN ago, the window is extended back to include that report's window too.
         """
         end_ns = self.cpu_points[-1].at_ns
         if 0 < window_ns < end_ns - self.cpu_points[0].at_ns + SAMPLE_NS // 2:
@@ -227,6 +229,7 @@ class LoadWatch:
     def answer(self, now_ns: int, query: wire.LoadQuery) -> wire.LoadReport:
         """Returns the usage of the query's pods that are measured. A query without uids is for all pods."""
         report = wire.LoadReport(id=query.id)
+        # If sampling has stalled, report no pods rather than stale usage.
         if now_ns - self._sampled_ns <= WINDOW_NS_MIN:
             for uid in query.uids or self._pods:
                 pod = self._pods.get(uid)

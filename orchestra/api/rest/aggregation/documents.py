@@ -88,9 +88,9 @@ class ApiServiceDocuments:
 
     async def _refresh_loop(self) -> None:
         while await self._is_service_unchanged():
-            # The server may be scaled to zero while idle ("asleep"). With `routine_calls(True)`, a call fails
-            # with the cause ASLEEP instead of scaling it up. So the server is woken only while its documents
-            # are missing. They stay valid while it sleeps.
+            # Orchestra can scale an idle server to zero, and a call normally scales it up again. Within
+            # `routine_calls(True)`, the call fails with the cause ASLEEP instead. So the server is started
+            # only to fetch missing documents, and never just to refresh them.
             with routine_calls(self.discovered is not None):
                 await self._fetch()
             await asyncio.sleep(_RETRY_SECONDS if self.discovered is None else _REFRESH_SECONDS)

@@ -23,9 +23,9 @@ class _SpawnOptions(TypedDict):
     creationflags: int
 
 
-# In a process session of its own, ssh has no terminal. So no jump host can prompt the user. Ctrl-C does not
-# reach ssh either, so `orchestra fleet` can then use its connections to clean up on the hosts. On Windows,
-# CREATE_NO_WINDOW has the same effect.
+# In a process session of its own, ssh has no terminal, so it cannot prompt the user, even for a jump host.
+# Ctrl-C does not reach ssh either, so `orchestra fleet` can then use its connections to clean up on the
+# hosts. On Windows, CREATE_NO_WINDOW has the same effect.
 _DETACHED: _SpawnOptions = {
     "start_new_session": True,
     "creationflags": getattr(subprocess, "CREATE_NO_WINDOW", 0),

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 class UserNamespace(Serializable):
     """One pod's user namespace. Being `Serializable`, its attributes survive an upgrade of the spawner."""
 
-    # When an upgrade of the spawner hands over its state, `first_id` has the key "first" (see `state`).
+    # The attribute `first_id` is serialized under the key "first", which is its name in earlier releases.
     STATE_FIELDS: ClassVar = {"first_id": "first"}
 
     def __init__(self, first_id: int, fd: int, lock: int) -> None:
@@ -54,7 +54,7 @@ class UserNamespace(Serializable):
     def make(cls, pod: str, record: str) -> Self:
         """Creates the user namespace of the pod whose uid is `pod`. Raises: OSError.
 
-        The file `record` stores its range of ids.
+        Its range of ids is saved in the file `record`, so that the pod gets the same range after a restart.
         """
         first_id, lock = id_ranges.reserve(pod, record)
         try:
@@ -108,9 +108,10 @@ class UserNamespace(Serializable):
     ) -> None:
         """Moves this process into the namespace, and makes the pod own its standard streams. Raises: OSError.
 
-        has_made_root: this process has built the container's root file system. If it did that for another
-            process (see `user_namespace_start`), it sends its mount namespace through the socket
-            `hand_over_fd` here, and exits.
+        has_made_root: this process has built the container's root file system. A container's PID 1 cannot
+            build its own, because it is forked without the node's privileges. So a second process builds it,
+            with a socket to PID 1 in `config["hand_over_fd"]`. In that second process, this method sends the
+            mount namespace through the socket, and exits instead of returning.
         """
         for fd in streams:
             if os.isatty(fd):
@@ -132,8 +133,9 @@ def fork_pid_1(fork: Callable[[], int], enter: Callable[[], None], run: Callable
     """Starts PID 1 of a new PID namespace that a user namespace owns, and returns its pid. Raises: OSError.
 
     Only a process in the user namespace can create such a PID namespace. So `fork` creates a helper, which
-    calls `enter`, forks and exits. Its child calls `run` only after the spawner has adopted it. Otherwise the
-    helper's exit would trigger the child's parent-death signal, which is meant for the spawner's death.
+    calls `enter`, forks PID 1 and exits. The kernel then reparents PID 1 to the spawner, a child subreaper.
+    Only after that does PID 1 call `run`. Otherwise the helper's exit would trigger PID 1's parent-death
+    signal, which is meant for the spawner's death.
     """
     parent_socket, child_socket = socket.socketpair()
     with parent_socket, child_socket:
