@@ -21,8 +21,8 @@ async def stop_leftovers(data_dir: Path) -> int:
 
     Returns how many processes it killed. Raises: OrchestraError.
     """
-    # The agent may have died while it had frozen containers to copy their volume. LOCK_FILE lists the cgroup
-    # files through which they were frozen.
+    # To copy a volume consistently, the agent pauses its containers with the cgroup freezer, and lists their
+    # cgroups in LOCK_FILE. Resume them, in case the agent died during a copy.
     thaw_abandoned(data_dir / LOCK_FILE)
     # Connect to the spawner if it still runs, and ask it to end all containers and then itself.
     connection = await LocalRuntime.connect(data_dir)

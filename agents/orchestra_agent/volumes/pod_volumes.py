@@ -102,7 +102,8 @@ class PodVolumes:
         self._configs = configs
         self._spawner_root = spawner_root
         # Whether the volumes get exactly the kubelet's modes and sizes. They do not on a node that cannot
-        # mount, or in a pod whose containers all run programs of the node instead of images.
+        # mount, or if no container of the pod has an image. (Orchestra lets a container omit its image, and
+        # then runs a program that is installed on the node.)
         self._follows_kubelet_defaults = follows_kubelet_defaults(pod, spawner_root)
         # Set by `refresh` and `close`, and during `prepare` by a change of `_catalog`.
         self._changed = asyncio.Event()

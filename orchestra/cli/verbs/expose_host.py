@@ -179,8 +179,9 @@ async def expose_host(
     name = service.metadata.name
     routes = [IngressRoute(host, path, name, has_tls=True) for host, path in wanted]
     others = await _list_ingresses(session, namespace)
-    # `orchestra up`, which starts a local cluster, generates Ingresses for names under localhost. One whose
-    # routes are all requested here is deleted. It is older than ours, so it would otherwise take precedence.
+    # `orchestra up`, which starts a local cluster, generates Ingresses for names under localhost. If `wanted`
+    # covers all routes of such an Ingress, it is deleted below. Otherwise it would keep those routes, because
+    # the older of two Ingresses wins a conflict.
     replaced = [
         each
         for each in others
@@ -222,7 +223,6 @@ async def expose_host(
     changes.report(service, "exposed" if is_new else "unchanged")
     changes.report(ingress, outcome)
     changes.finish()
-    # `wait_and_advise` waits for the routes, prints their addresses, and returns the exit code.
     return 0 if options.dry_run != "none" else await wait_and_advise(session, ingress, routes, port)
 
 

@@ -9,7 +9,7 @@ heartbeats and status reports up.
 everything else in this package. Start reading there. From the top layer down:
 
     hub, inbox            open sessions, and dispatch the messages that arrive in them
-    restore_detection     notices that the store was restored from a backup, and may be older than the nodes
+    restore_detection     notices that the store was restored from a backup, and may not match what nodes run
     feeds/                decide which objects each agent is sent
     health/               node leases, and the detection of failed agents and unreachable masters
     requests/             logs, exec and queries of CPU and memory usage, on behalf of API clients

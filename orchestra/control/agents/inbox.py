@@ -59,7 +59,8 @@ class Inbox:
     crash_detector: CrashDetector
     # Sends the masters' addresses and the heartbeat interval when they change.
     welcomes: WelcomeSender
-    # An agent runs pods that must never run twice, such as those of StatefulSets, only while it has a lease.
+    # Renews each agent's lease: a time-limited permission to run StatefulSet pods that have no node-local
+    # data. The agent stops them when the lease expires, so that they can move without running twice.
     leases: LeaseRenewer
     # Issues a "receipt" to an agent: a hash of the resource versions of its node's pods. If the hash still
     # matches when the agent reconnects, the pods and their statuses need not be exchanged again.
@@ -104,18 +105,19 @@ class Inbox:
         elif kind == "status_report":
             session.pod_reports.enqueue(message.status_report.pods)
         elif kind == "applied":
-            # The agent has applied the batches of updates up to this sequence number. The result is the
-            # version for `_applied`, or None if they were all acknowledged before.
-            version = session.outbox.acknowledge(message.applied.sequence)
-            if version is not None:
-                self._applied(session, version)
+            # The agent acknowledges the batches of updates up to this sequence number. The result is None if
+            # it has acknowledged them all before.
+            endpoints_version = session.outbox.acknowledge(message.applied.sequence)
+            if endpoints_version is not None:
+                self._applied(session, endpoints_version)
         elif kind == "goodbye":
             # The agent is about to end its session on purpose, either to stop or to restart.
             goodbye = message.goodbye
             self.liveness.mark_leaving(node)
             if goodbye.restarting:
                 session.restarting_seconds = clamp_wait_seconds(goodbye.restart_seconds)
-                # Whether the spawner will call this master to confirm that the machine is still up.
+                # Whether the spawner will call this master during the restart. If that call does not come,
+                # the whole machine has gone down.
                 session.spawner_calls = goodbye.attended
         elif kind == "leaving":
             self._leaving(node, message.leaving)
@@ -153,8 +155,8 @@ class Inbox:
         session.heartbeat = heartbeat
         # The heartbeat has the free space of the node's data directory.
         self.resources.record_heartbeat(session, heartbeat)
-        # For the cluster's status, this master may ask agents to test their connections to every master. The
-        # task that asked waits for the event `has_tried_masters`, and this heartbeat has the agent's answer.
+        # `health/master_reachability.py` asks some agents to test their connections to every master, and
+        # waits for the event `has_tried_masters`. A heartbeat with `tried_masters` has the test's result.
         if heartbeat.tried_masters and session.has_tried_masters is not None:
             session.has_tried_masters.set()
         self.liveness.heartbeat(session.node, self.clock.monotonic_ns())
@@ -169,7 +171,8 @@ class Inbox:
     def _renew_lease(self, session: AgentSession) -> None:
         """Renews the node's lease if the last heartbeat asks for that, and the session is synced.
 
-        Before that the node may still count as lost, and the controllers may be waiting for its lease to end.
+        Until the session is synced, the node may still count as lost. The controllers may then be waiting for
+        its lease to expire so that they can replace its pods, and a renewal would let those pods run twice.
         """
         # `asked_ns` is when the agent sent the request, by its own clock, or 0 if it asks for no renewal.
         if session.synced and session.heartbeat is not None and session.heartbeat.asked_ns:
@@ -184,10 +187,11 @@ class Inbox:
         ends_ns = self.clock.monotonic_ns() + seconds * NS_PER_SECOND
         self.liveness.shutting_down(node, ShutdownDeadlines(ends_ns - critical_ns, ends_ns))
 
-    def _applied(self, session: AgentSession, version: int) -> None:
+    def _applied(self, session: AgentSession, endpoints_version: int) -> None:
         """Handles an agent's acknowledgement of updates.
 
-        This master numbers the changes of EndpointSlices, and the agent has applied those up to `version`.
+        This master numbers the changes of EndpointSlices. `endpoints_version` is the number of the last one
+        that the agent has applied.
 
         The first acknowledgement is that of the initial snapshot. Only then does the node count as connected,
         because a Ready node must be able to serve its node ports.
@@ -204,7 +208,7 @@ class Inbox:
             session.pod_reports.begin()
             self._renew_lease(session)
         # The terminating pods whose removal from the EndpointSlices all agents have now applied.
-        drained_pods = self.drain_notifier.drains.applied(session.node, version)
+        drained_pods = self.drain_notifier.drains.applied(session.node, endpoints_version)
         self.drain_notifier.notify(drained_pods)
 
     def _is_own_pod(self, node: str) -> Callable[[str, str], bool]:

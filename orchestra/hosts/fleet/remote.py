@@ -109,9 +109,11 @@ class RemoteHost:
     def address(self) -> str:
         """The address at which the other hosts reach this one.
 
-        That is the inventory's if it has one. Otherwise it is the one that the installed master advertises
-        (`installed.address`), unless the machine has certainly lost it. The last resort is the one that
-        `inspect` has detected as the most likely (`facts.address`).
+        It is the first of these that is known:
+
+        1. The address in the host's inventory entry.
+        2. The address that the host's master advertises, unless the machine clearly no longer has it.
+        3. The address that `inspect` has detected on the machine.
         """
         advertised = "" if self.facts.lacks_address(self.installed.address) else self.installed.address
         return self.host.address or advertised or self.facts.address

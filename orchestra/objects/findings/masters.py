@@ -35,9 +35,10 @@ def master_findings(members: Sequence[api.ClusterMember], views: Views) -> Itera
     for member in members:
         name = member.name or member.id
         remedy = f"start it, or run `orchestra member remove {name}` if it is permanently gone"
-        # `active` is whether the leader has heard from the member lately. It is unset in a list from another
-        # master. If `orchestra doctor` cannot reach a leader, it sets `active` to whether the member has
-        # answered it directly. So the leader can be silent too.
+        # `active` is whether the leader has heard from the member lately. Only the leader sets it, so it is
+        # unset if a follower supplied `members`. There is one exception: if `orchestra doctor` cannot reach
+        # the leader, it calls every member itself, and sets `active` to False for those that do not answer,
+        # including the leader.
         is_silent = member.HasField("active") and not member.active
         # Prefer a master's report about itself, since it knows the state of its disk best.
         self_report = next(

@@ -156,15 +156,15 @@ def _waits_for_disk(state: RaftState, message: Message) -> bool:
     if isinstance(message, VoteResponse) and not message.granted:
         return False
     if isinstance(message, VoteRequest | VoteResponse):
-        # A pre-vote promises nothing, so it needs no sync. But it must not overtake a real vote that is
-        # still being written, because it would disrupt the election for which that vote is cast.
+        # A pre-vote (`pre`) changes no durable state, so it needs no sync. But while this member's real vote
+        # is being written, a pre-vote waits too: it could start a new election before that vote is counted.
         return not message.pre or state.is_vote_unsaved
     if isinstance(message, AppendResponse):
         return not message.refused
     if isinstance(message, SnapshotResponse):
         return True
-    # A leader's messages wait until its term is durable; only a sole voter can lead before that. A follower's
-    # heartbeat responses and read requests promise nothing that a crash could lose.
+    # A leader's messages wait until its term is on disk. (It can become leader before that write only if it
+    # is the only voter.) A follower's heartbeat responses and read requests depend on nothing on its disk.
     return state.is_vote_unsaved and not isinstance(message, HeartbeatResponse | ReadRequest)
 
 

@@ -4,9 +4,12 @@ A master is a control plane server, and the agent is the node's daemon, like the
 `node_identity.py` starts this process when the node joins a cluster. It reads `JoinArguments` as JSON from
 standard input, prints the reason if it fails, and exits with a `JoinExitCode` (see `join_messages.py`).
 
-Joining runs in a separate process for two reasons. The agent does not have to load the `cryptography`
-library, which takes megabytes. And a master trusts local processes of the Unix user that it runs as, but not
-the agent's process, because an agent also opens connections on behalf of others, who would gain that trust.
+Joining runs in a separate process for two reasons:
+
+- The agent does not have to load the `cryptography` library, which takes megabytes.
+- On a master's own machine, this process needs no credentials if it runs as root or as the master's Unix
+  user. The agent always needs them. It relays connections, as for `kubectl port-forward`, so trusting its
+  connections would let the relayed clients in too.
 
 This module only enables the start-up optimizations, before it imports the real code in `join_request.py`.
 """

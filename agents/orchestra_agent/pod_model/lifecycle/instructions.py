@@ -96,10 +96,10 @@ class SetTimer:
 
 @dataclass(frozen=True, slots=True)
 class AwaitDrain:
-    """The deleted pod now waits until no node routes connections to it, before its containers are stopped.
+    """Do nothing. This only announces that a deleted pod has begun to wait for its traffic to stop.
 
-    This is only a marker, and the worker does nothing for it. The wait ends when the master confirms that the
-    nodes have stopped routing to the pod, or when a timer expires.
+    The state machine stops the pod's containers once the master (the control plane) confirms that no node
+    routes connections to the pod any more, or once a timer expires.
     """
 
 
@@ -119,7 +119,7 @@ class RecordEvent:
 
 @dataclass(frozen=True, slots=True)
 class ReportStatus:
-    """Send the pod's new status to the master (the control plane)."""
+    """Send the pod's new status to the master."""
 
 
 @dataclass(frozen=True, slots=True)

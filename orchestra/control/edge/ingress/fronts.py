@@ -4,8 +4,9 @@ Each node can run an HTTP proxy, and a front is a port on which these proxies li
 the route table only while Orchestra serves at least one Ingress. The Service gives them a load-balancer
 address, and exists only if the cluster has a pool of such addresses. `controllers.py` runs the reconciler.
 
-`Edge` is the state that the controllers of HTTP routing share. It includes the route table, which is sent to
-the proxies, and `front_services`, which writes Services like this one and their EndpointSlices.
+`Edge` is the state that the Ingress and Gateway controllers share. Its route table (`table`) is the
+configuration that is sent to the proxies. Its `front_services` writes the Service, and EndpointSlices that
+point to the nodes on which the proxies listen.
 """
 
 from collections.abc import Callable
@@ -99,7 +100,7 @@ class FrontsReconciler:
     def update_table(self) -> None:
         """Puts the fronts and the default certificate into the route table, or removes them."""
         if self._is_needed:
-            # The attribute `certificate` has the chain and the key, as the message for the proxies.
+            # The attribute `certificate` is a protobuf message with the chain and the private key.
             certificates = [self.default_certificate().certificate]
             # SourceRoutes is all that one owner puts into the table. The older owner wins a conflict, so with
             # the creation time 0, these fronts win over those of any Gateway for the same ports.

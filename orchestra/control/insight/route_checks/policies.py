@@ -44,7 +44,6 @@ class ProxyPolicies:
 
     def __init__(self, sources: InsightSources) -> None:
         self._sources = sources
-        # The hub holds the node daemons' connections to this server. Only its informers are used here.
         self._informers = sources.hub.informers
         self._policies = self._informers.of(kinds.NETWORK_POLICY)
         # By namespace: an index that finds the policies which select a pod.
@@ -107,7 +106,6 @@ class ProxyPolicies:
         """
         # The state of the Ingress and Gateway controllers, or None if the cluster has had no routes yet.
         edge = self._sources.edge()
-        # These are the names of the nodes that run the proxy.
         proxy_nodes = [] if edge is None else edge.proxies.selected_nodes
         for name in proxy_nodes:
             node = self._informers.find(kinds.NODE, "", name)

@@ -29,12 +29,12 @@ def why_unplaced(
     """Returns the name of a pod that would not fit on `node` and the reason, or "" if all `pods` fit.
 
     present: the pods that are on the node now. Pods that all of `pods` could preempt are ignored.
-    policies: its `first_of` names a NetworkPolicy that selects a pod. Such a pod fits only on a node that can
-        enforce NetworkPolicies.
+    policies: an index of the NetworkPolicies. A pod that any of them selects fits only on a node that can
+        enforce NetworkPolicies. `first_of(pod)` returns the name of one such policy, or "".
     cluster: the scheduling cycle of the whole cluster. Without it, affinity and spread rules are not checked.
     """
-    # Terminating pods need no room, and are left out. But if all are terminating, they are checked in place
-    # of the pods that will replace them.
+    # Terminating pods need no room, and are left out. But if all of `pods` are terminating, they are checked
+    # anyway, because the pods that replace them will need the same room.
     staying = [pod for pod in pods if not pod.metadata.HasField("deletionTimestamp")] or pods
     uids = {pod.metadata.uid for pod in pods}
     priority = min(map(_preempts_below, staying), default=0)
@@ -44,7 +44,6 @@ def why_unplaced(
     for pod in present:
         if (
             pod.metadata.uid not in uids
-            # FINISHED holds the phases Succeeded and Failed.
             and pod.status.phase not in FINISHED
             and pod.spec.priority >= priority
         ):

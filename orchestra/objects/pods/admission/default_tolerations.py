@@ -31,8 +31,9 @@ def add_defaults(pod: core.Pod, old: core.Pod | None) -> None:
     """
     existing = pod.spec.tolerations[:]
     if old is None:
-        # Admission adds the volume kube-api-access-… with the ServiceAccount's token. A new pod that has it
-        # already is a copy of an admitted pod, so its tolerations came from admission.
+        # A new pod may be a copy of an existing one, as from `kubectl get -o yaml`, whose tolerations were
+        # added by admission. Such a copy already has the token volume kube-api-access-…, which admission adds
+        # too.
         is_explicit = _DEFAULT_UNREACHABLE in existing and token_volume.find_token_volume(pod.spec) is None
     else:
         is_explicit = EXPLICIT_TOLERATION in old.metadata.annotations or (

@@ -1,10 +1,12 @@
 """Authenticates local callers: root and the master's own Unix user need no credentials on its machine.
 
-The Unix user alone is not proof. Pods run as those users too, on the same network, and agents open
-connections on behalf of others. Pods and agents therefore carry a tag: a lowered value of the otherwise
-unused resource limit RLIMIT_LOCKS, which a pod cannot raise again (see the agent's process_tags.py). A
-connection is trusted only if /proc shows that a host process holds it, which is a process without a tag and
-outside of any container. `authenticator.py` calls this module.
+The Unix user alone is not proof. Pods run as those users too, on the same network. So does the agent (the
+node daemon), which relays connections from other clients, as for `kubectl port-forward` and node ports.
+
+Pods and agents therefore carry a tag: a lowered value of the otherwise unused resource limit RLIMIT_LOCKS,
+which a pod cannot raise again (see the agent's process_tags.py). A connection is trusted only if /proc shows
+that a host process holds it, which is a process without a tag and outside of any container.
+`authenticator.py` calls this module.
 """
 
 import asyncio

@@ -18,8 +18,9 @@ Kubernetes decides every 15 s, on measurements that all pods took at about the s
 follow the last within a second, on measurements of different ages. So this module also considers which pods
 were *serving* (running and ready) while each measurement was taken:
 
-- A *latecomer* is a pod that began to serve so recently that its share of the load may also be part of the
-  measurement of an older pod. It is treated as unready, so that the load is not counted twice.
+- A *latecomer* is a pod that began to receive traffic after an older pod's measurement began. That
+  measurement may include traffic that has since moved to the latecomer. So that this traffic is not counted
+  twice, the latecomer is treated as unready.
 - A *brief* measurement averages CPU usage over less than 10 s, and may show only a spike or a pause.
 """
 
@@ -78,7 +79,8 @@ class Proposal:
     """The number of replicas that one metric calls for, and how reliable that number is."""
 
     replicas: int
-    # The part of `replicas` that the load needs if the pods with brief measurements count as idle.
+    # The replicas that would be needed if the pods with brief measurements were idle; at most `replicas`. It
+    # is used to keep a short spike from causing one scale-up after another.
     sustained: int
     # The fewest replicas that are safe. Going lower would rely on measurements that are missing or outdated.
     floor: int
@@ -113,7 +115,7 @@ class _PerPodTarget(NamedTuple):
 def propose(observed: AutoscalerObserved, history: AutoscalerHistory, index: int) -> Proposal:
     """Returns the proposal of the metric at `index` in spec.metrics. Raises: UnusableMetric."""
     metric = observed.autoscaler.spec.metrics[index]
-    # The part of the metric that its type selects, such as `metric.resource`.
+    # For example `metric.resource`, if the metric's type is Resource.
     source = source_of(metric)
     if is_from_agents(metric):
         try:
@@ -393,7 +395,8 @@ def _propose_from_pods(
     if not values:
         raise NoMeasurements("did not receive metrics for targeted pods (pods might be unready)")
 
-    # As in Kubernetes, pods without a usable value get an assumed value that works against the change.
+    # As in Kubernetes, missing data must not cause scaling. For a scale-up, unready and unmeasured pods count
+    # as idle. For a scale-down, unmeasured pods count as using at least their target.
     current = observed.scale.spec.replicas
     measured = per_pod_target.ratio(values)
     if measured > 1:
@@ -412,9 +415,9 @@ def _propose_from_pods(
             replicas, math.ceil(per_pod_target.ratio(values | dict.fromkeys(brief, 0)) * len(values))
         )
 
-    # Each pod whose share of the load may be missing from the measurements keeps one replica: pods with brief
-    # measurements, serving pods that were left out, pods whose measurement began before they were serving,
-    # and pods that stopped serving after the oldest measurement began.
+    # The measurements may miss the load of some pods, so the floor has one extra replica for each: pods with
+    # brief measurements, serving pods that were treated as unready, pods whose measurement began before they
+    # were serving, and pods that stopped serving after the oldest measurement began.
     began_ns = min(samples[name].began_ns for name in values)
     unsure = brief.union(
         (name for name in unready if name in serving_since),

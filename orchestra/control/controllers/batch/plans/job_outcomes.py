@@ -40,9 +40,9 @@ def decide_outcome(
 
 def _failure(spec: batch.JobSpec, tally: JobTally, active: Sequence[core.Pod]) -> tuple[str, str] | None:
     """Returns the reason and the message if the Job has failed."""
-    # `new_endings` describes the pods that have ended, and that the Job's status does not record yet. The
-    # tally's counts include them. The verdict is how a pod counts for the Job, and `matched_rule` describes
-    # its podFailurePolicy rule.
+    # `new_endings` has the pods that have ended since the Job's status was written. `tally.failed` and
+    # `tally.succeeded` already count them. FAIL_JOB means that the pod matches a podFailurePolicy rule with
+    # the action FailJob, and `matched_rule` is a message that describes this rule.
     for ending in tally.new_endings:
         if ending.verdict is PodVerdict.FAIL_JOB:
             return "PodFailurePolicy", ending.matched_rule
