@@ -1,8 +1,8 @@
 """Keeps the event loop responsive while large API objects are processed.
 
 Callers run CPU-bound work in a worker thread (`compute_in_thread` of `orchestra.aio.long_work`) if
-`estimate_work_bytes` exceeds OFFLOAD_THRESHOLD_BYTES. This module has the parts that code without access to
-asyncio needs: that estimate, and `yield_to_loop_thread`.
+`estimate_work_bytes` exceeds OFFLOAD_THRESHOLD_BYTES. This module does not import asyncio, so that pure code
+such as schema validation can call `yield_to_loop_thread`.
 
 Python switches threads by itself, but not inside a C call that holds the GIL. The event loop releases the GIL
 at each system call. So if a worker thread makes many such C calls in a row, the loop has to wait for one of

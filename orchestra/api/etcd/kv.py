@@ -77,7 +77,7 @@ class KvService:
             if isinstance(each, Txn):
                 await self._check_old_revisions((*each.success, *each.failure))
             elif isinstance(each, Range) and each.revision > 0:
-                # The RBAC permission for this read names the namespace that the keys belong to.
+                # `right` is the RBAC permission that this read needs. It includes the keys' namespace.
                 right = right_to("get", each.key, each.range_end)
                 # This is 0 if the read is allowed, and else the revision that created the namespace.
                 if created := await first_readable_revision(self._store, right, each.revision):
@@ -139,8 +139,9 @@ class KvService:
 
         Its writes skip admission, so `rules.py` lets only a cluster-admin write objects in a transaction.
         """
-        # `txn_of` needs the compact revision to treat reads at negative revisions as etcd does. Before the
-        # first compaction the store has 0 here, while etcd has -1 (NEVER_COMPACTED).
+        # A read at a negative revision means the newest one. But in a transaction, etcd rejects it if the
+        # number is below the compact revision, and so does `txn_of`. Before the first compaction, the store's
+        # compact revision is 0, while etcd's is -1 (NEVER_COMPACTED).
         compacted = self._store.machine.compact_revision or NEVER_COMPACTED
         txn = txn_of(decode_request(pb.TxnRequest, data), compacted)
         check_size(data)

@@ -120,8 +120,8 @@ async def _add_object_states(metrics: Metrics, informers: Informers, revision: i
         informer = informers.of(kind)
         await informer.wait_revision(revision)
         if kind is not POD or len(informer) <= POD_SERIES_MAX:
-            # `iterate_sync` never yields to the event loop. All long API responses share a few milliseconds
-            # in each iteration of the event loop, and `yield_if_due` waits for a later one if they are spent.
+            # A large cache would block the event loop, so `yield_if_due` pauses every few milliseconds.
+            # `for_response` selects the time budget for API responses, instead of the controllers' budget.
             for obj in informer.iterate_sync():
                 await yield_if_due(for_response=True)
                 yield obj

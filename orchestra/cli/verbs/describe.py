@@ -4,7 +4,7 @@ This module fetches the data. Each kind has a "printer", the code that formats i
 `describe`. The printer also chooses the related objects.
 
 To start faster, describing a single object runs as a "short read": on a blocking socket, without importing
-asyncio. If that turns out not to be enough, the whole command is run again on an event loop.
+asyncio. If a request fails or needs a second page, for example, the whole command is run again with asyncio.
 
 A `Session` is one run of a command: its parsed options, its API client and its output. `FoundObjects` has the
 fetched `objects`, and in `failures` the errors for those that could not be fetched.

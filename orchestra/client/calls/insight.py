@@ -1,6 +1,6 @@
 """The client's calls to Insight, the diagnostic gRPC service behind the dashboard and `orchestra why`.
 
-These are functions, and not a base class of `Client`, so that `Client` can import this module at first use.
+The methods of `Client` import this module when they are first called, which keeps `Client` fast to import.
 An `Endpoint` has the channel to one API server, and the gRPC metadata to send with each call. A `Connection`
 chooses among the endpoints, and its `unary` makes a call with retries. With `write=False` the call changes
 nothing, so it is always safe to repeat. A `pb.Ref` names an object.
@@ -61,9 +61,8 @@ async def summary(connection: Connection, namespace: str, problems: int, timeout
             if not isinstance(error, Unavailable):
                 raise error from None
             connection.fail_over(endpoint)
-            # The next attempt goes to the next API server. `sent` is false if the request has certainly not
-            # been processed. If the client has several addresses, and any attempt has reached a server
-            # (`answered`), the retries go on for long enough that the servers can elect a new leader.
+            # `failure.sent` means that the request may have reached a server. The cluster may then just be
+            # electing a leader, so a client that knows several servers retries long enough for an election.
             if not await attempts.wait_for_retry(answered=failure.sent):
                 raise error from None
         else:

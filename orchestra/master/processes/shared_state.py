@@ -19,16 +19,13 @@ from orchestra.store.kv.election import Leader
 # The names of the parent process and of the control plane's child. The API's children are api-1, api-2, ...
 STORE: Final = "store"
 CONTROLLERS: Final = "controllers"
-# The interval of the parent's heartbeat to each child. It delivers the `MasterState`, and exchanges how many
-# requests each API caller has made, so that a caller's limits hold for all processes together.
+# The interval of the parent's heartbeat to each child. It delivers the `MasterState`. It also exchanges each
+# user's counts of requests and open streams, so that the per-user limits on those apply across all processes.
 EXCHANGE_SECONDS: Final = 0.1
 
 
 class MasterState(NamedTuple):
-    """The state of the master that is not in the store. Most of it is from the parent's `StoreBackend`.
-
-    That object consists of the open store and the leader election among the masters.
-    """
+    """The state of the master that is not in the store, which children can learn only from the parent."""
 
     # The master that is elected to run the control plane, or None if it is unknown.
     leader: Leader | None

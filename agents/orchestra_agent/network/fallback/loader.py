@@ -32,9 +32,9 @@ class Fallback:
     """Starts and stops the two parts of the fallback: the loopback addresses and the pods' hosts files.
 
     `proxy` is the agent's userspace proxy. It listens on the node ports and the loopback addresses, and its
-    `sync` method applies changes to them. `pods` returns the node's pods, and `record` records an Event about
-    a Service. `save` takes a function that encodes the loopback address and the ports that each Service was
-    given, and persists its result for `restore`.
+    `sync` method applies changes to them. `pods` returns the pods on the machine's network, and `record`
+    records an Event about a Service. `save(dump)` writes the bytes that `dump()` returns to disk. They hold
+    each Service's loopback address and ports, and are passed to `restore` after a restart.
     """
 
     def __init__(
@@ -64,8 +64,9 @@ class Fallback:
     def restore(self, stored: bytes, *, idle: bool) -> None:
         """Provides the addresses that were saved before the agent's restart. Call it before `turn_on`.
 
-        A Service gets a substitute for a port on which the proxy cannot listen. `idle` means that no
-        container is running. Then none relies on the saved substitutes, so other ports may be chosen.
+        If the proxy cannot listen on a Service's own port, for example because another program has it, the
+        Service is served on a different port, which is saved too. `idle` means that no container is running.
+        Then no client relies on those saved ports, so they are forgotten and only the addresses are kept.
         """
         self._stored = stored
         self._idle = idle

@@ -50,10 +50,10 @@ class AddressClasses:
         self._pieces: dict[_Span, AddressClass] = {}
         # The same as a list for binary search: (IP version, first, end, number of the class).
         self._sorted: list[tuple[int, int, int, int]] = []
-        # Numbers are never reused, and start after ANY_CLASS. The table also numbers the rules' sets of
-        # ports, and carries both sorts of numbers from one look-up to the next in the packet's priority
-        # field. So this skips every possible number of a set of ports. `ports_number(n)` is the number of the
-        # n-th set, and has n in its upper 16 bits.
+        # Numbers start after ANY_CLASS, and are never reused. This skips the values of `ports_number`, which
+        # identify the sets of ports that policies allow. The nftables rules keep first a class's number and
+        # then a port set's number in the same field of the packet, so the two must never be equal.
+        # `ports_number(n)` has n in its upper 16 bits.
         self._free_numbers = (each for each in count(2) if each != table.ports_number(each >> 16))
         # Since the last `take_changes`: the classes that were created, and those that have lost a reference.
         self._created: dict[AddressClass, int] = {}

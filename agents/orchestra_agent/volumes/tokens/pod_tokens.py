@@ -52,9 +52,9 @@ class PodTokens:
     """Fetches and renews the ServiceAccount tokens of one pod.
 
     `changed` is called when the tokens of projected volumes have changed, and `warn` records an Event.
-    `spawner_root` is the path prefix through which the agent sees the spawner's mounts; "" if the node cannot
-    mount. `masters` translates the masters' addresses as the agent uses them into addresses that the pod can
-    reach.
+    `spawner_root` is the path prefix through which the agent sees the spawner's mounts. It is "" if the
+    spawner has no mount namespace of its own, and so cannot mount a tmpfs for the token. `masters` translates
+    the masters' addresses as the agent uses them into addresses that the pod can reach.
     """
 
     def __init__(
@@ -75,10 +75,10 @@ class PodTokens:
         # The token's folder as the spawner sees it, and as the agent does.
         self._folder_in_spawner = directory.service_account_folder(pod, in_memory=bool(spawner_root))
         self._path = f"{spawner_root}{self._folder_in_spawner}"
-        # The folder is in memory, or on disk if `spawner_root` is "". There, other users of the node must not
-        # read it.
+        # Without a tmpfs the folder is on the node's disk, where the node's other users must not read it.
         self._mode = 0o755 if spawner_root else 0o700
-        # Whether the files get exactly the kubelet's modes and layout, which applies to pods with images.
+        # Whether the files get exactly the kubelet's modes and layout. They do not if `spawner_root` is "",
+        # or if no container names an image: Orchestra can also run programs that are installed on the node.
         self._follows_kubelet_defaults = follows_kubelet_defaults(pod, spawner_root)
         self._changed = changed
         self._warn = warn

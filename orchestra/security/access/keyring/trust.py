@@ -2,16 +2,17 @@
 
 Both are defined in `trust_v1.proto`. The keyring holds the cluster's secret keys: the authorities' private
 keys, the keys that sign ServiceAccount tokens (`token_keys`), and those that encrypt Secrets (`secret_keys`).
-The Trust record is in the store, and lists the certificate authorities ("authorities") and the masters. A
-founding authority is a temporary one, which the masters of a new cluster derive from a shared token.
+The Trust record is in the store, and lists the certificate authorities ("authorities") and the masters. The
+masters of a new cluster have to trust each other before the first real authority exists. So each derives the
+same temporary "founding" authority from a token that they were all started with.
 
 The *stage* says how far a cluster has moved from open (no TLS, no credentials) to secure. The command
 `orchestra cluster secure` starts that move in a running cluster.
 
 Each master registers a public key in the record, and any master that has the keyring encrypts ("wraps") it
 for the others. This one mechanism serves a new cluster, a new master, `orchestra cluster secure` and every
-rotation. The record has the unencrypted keyring (`clear_keyring`) only if the masters have no disk for a key
-file.
+rotation. If the master that creates the keyring has no file in which to keep its own private key, the record
+holds the keyring unencrypted, in `clear_keyring`.
 
 A parameter `members` has the names of the masters in the Raft group. It is empty on an external etcd cluster.
 """
@@ -154,7 +155,7 @@ def distribute_keys(trust: pb.Trust, keyring: pb.Keyring, members: Collection[st
 def masters_behind(trust: pb.Trust, members: Collection[str]) -> list[str]:
     """Returns the masters that have not confirmed the stage, the newest keyring and the encrypted resources.
 
-    If no master is known at all, it returns ["all"].
+    If no master is known yet, it returns the placeholder ["all"], since [] would mean that all are current.
     """
     current = {
         name

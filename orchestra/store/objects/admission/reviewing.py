@@ -11,13 +11,12 @@ and quotas come last.
 A "form" (a `Resource`) is one API group and version of a kind, and `write_options.view` is the form in which
 a request is written.
 
-A request's `preconditions` are comparisons, like etcd's Compare, that its transaction checks. They hold while
-the cached objects that admission has used are current, and are listed by those objects' store keys. The entry
-for the store key STAMP_KEY covers the cached webhook and policy configurations: each write of a configuration
-also writes that key.
+Admission reads objects from caches, which may be outdated. So for each store key that it has read, it adds
+comparisons (like etcd's Compare) to `request.preconditions`. They make the write's transaction fail if that
+key has changed. One key, STAMP_KEY, stands for all webhook and policy configurations, because each write of a
+configuration also writes that key.
 
-The store keeps metadata.managedFields in a compressed encoding, which is called "packed". A request's
-`existing` is its `old` object, where that cannot be None.
+The store keeps metadata.managedFields in a compressed encoding, which is called "packed".
 """
 
 import asyncio
@@ -87,9 +86,9 @@ class Reviewer:
 
 @dataclass(slots=True)
 class _UncachedLookups:
-    """A stand-in request for reviews without a transaction.
+    """Takes the place of the write request in a review that has no transaction.
 
-    As a dry run, it makes lookups bypass the cache.
+    Nothing would detect an outdated cache there, so `dry_run` is set, which makes lookups read the store.
     """
 
     dry_run: bool = True
@@ -198,7 +197,8 @@ class WriteReview:
         unchecked = [each for key in preconditions.keys() - self._checked for each in preconditions[key]]
         if not self._request.dry_run and not await self._configurations.store.holds(unchecked):
             raise PreconditionsOutdated
-        # The configurations were current after the write began, so a later change is no reason to retry it.
+        # The cached configurations have just passed this check. If they change from now on, this write counts
+        # as having come before the change, so its transaction need not check them again.
         preconditions.pop(STAMP_KEY, None)
         self._checked.update(preconditions)
 
@@ -252,7 +252,8 @@ class ReviewDispatcher:
         attributes = self._attributes(
             operation,
             request.write_options.view or self._default_form(kind, request.obj),
-            # An author can have its updates of a whole object reviewed as updates of a subresource.
+            # A controller sets `author.subresource`, for example to "status", if it updates a whole object
+            # where Kubernetes' controller would use that subresource. Webhooks then match as in Kubernetes.
             "" if request.operation is DELETE else request.subresource or author.subresource,
             name if kind is NAMESPACE else request.namespace,
             name,
@@ -265,6 +266,7 @@ class ReviewDispatcher:
             return None
         if request.subresource == "scale":
             attributes.subresource_type = _SCALE
+            # `existing` is `request.old`, asserted not to be None.
             attributes.old = scaling.scale_of(request.existing, request.write_options.view)
         _set_options(attributes, request.write_options, request.dry_run, request.delete_options)
         return WriteReview(request, attributes, matching, self.configurations)
@@ -388,7 +390,7 @@ def _set_options(
 def _marking_errors() -> Iterator[None]:
     """Marks the API errors raised in the block as coming from a webhook or a policy.
 
-    The master's own writers use the mark, for example to retry a node's report that a webhook has rejected.
+    For example, the scheduler checks the mark to tell a denied Binding from one that may have been written.
     """
     try:
         yield
