@@ -14,7 +14,8 @@ from orchestra_agent.runtime.spawner.linux import syscalls
 _ENABLED = Path("/sys/module/apparmor/parameters/enabled")
 _POLICY = Path("/sys/kernel/security/apparmor")
 _OWN_PROFILE = Path("/proc/self/attr/current")
-# Unless the profile names this ABI, a newer parser restricts more than the rules say, such as Unix sockets.
+# The file that defines AppArmor 3.0's feature set. The profile selects it with an `abi` rule. Otherwise a
+# newer apparmor_parser would deny more than the profile intends, such as Unix sockets.
 _ABI = Path("/etc/apparmor.d/abi/3.0")
 _TIMEOUT_S = 60.0
 

@@ -101,10 +101,9 @@ class Members:
     ) -> None:
         """Uses `member`, which is this master's own member.
 
-        `election` tells which master runs the controllers, which is the master whose member leads the Raft
-        group. `conditions` returns the problems of the unhealthy members, by ID: each has a code (`reason`)
-        and a sentence (`problem`). `connected` returns the IDs of the members to which this member has a
-        connection.
+        election: tells which master is the Raft leader.
+        conditions: returns a code (`reason`) and a sentence (`problem`) for each unhealthy member, by ID.
+        connected: returns the IDs of the members to which this member has a connection.
         """
         self._connected = connected
         self._member = member

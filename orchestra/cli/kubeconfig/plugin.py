@@ -47,7 +47,7 @@ def ask_forwarder(path: str, port: int, seconds: float = _WAIT_SECONDS) -> str |
 
     Raises: PortTaken.
     """
-    # This line identifies the profile. Only that profile's forwarder echoes it, followed by its answer.
+    # The greeting is a line with a checksum of `path`. The right forwarder echoes it before its answer.
     hello = greeting(path)
     with socket.socket() as connection:
         # Windows retries a connection to a closed port for seconds.

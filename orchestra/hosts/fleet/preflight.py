@@ -153,6 +153,7 @@ class _PortTest:
             await asyncio.gather(*map(self._listen, {path.target for path in paths}))
             by_source = defaultdict(list)
             for path in paths:
+                # Without a listener, a UDP test cannot tell an open port from a blocked one.
                 if path.port != VXLAN_PORT or self._has_listener(path):
                     by_source[path.source].append(path)
             await asyncio.gather(*(self._dial(index, outgoing) for index, outgoing in by_source.items()))
@@ -172,8 +173,8 @@ class _PortTest:
     def _is_blocked(self, path: ProbePath) -> bool:
         outcome = self._outcomes.get(path, "open")
         if path.port == VXLAN_PORT:
-            # Only the receiver knows whether a datagram has arrived. The sender may miss the reply if that is
-            # late, or is dropped, which would not affect VXLAN.
+            # The listener replies to each datagram, but a missing reply does not prove a blocked port: VXLAN
+            # needs no replies. So the listener must also report that it has received nothing.
             return outcome != "open" and path.target in self._without_datagram
         # Without a listener, a refused connection is normal and does not indicate a firewall.
         return outcome == "lost" or (outcome == "refused" and self._has_listener(path))
@@ -198,7 +199,8 @@ class _PortTest:
     async def _stop(self, index: int) -> None:
         has_received = await self._run_probe(index, "stop", None)
         if has_received is None:
-            # The listener has timed out and exited, or the step has failed and has recorded its own reason.
+            # Either the listener had exited after its time limit, or `_run_probe` has failed. In the second
+            # case, `_untested` has a reason for this host already.
             del self._listening[index]
             self._untested.setdefault(index, "the other hosts took too long")
         elif not has_received:

@@ -35,8 +35,9 @@ _RETRY_MS: Final = 100
 class ControlPlaneForwarder:
     """Chooses the handler of each call: the local handler, or a proxy to the control plane's process.
 
-    A forwarded call impersonates its caller, and is closed or cancelled as the caller's call is. So the
-    control plane can distinguish a graceful close from a broken stream, as it can without this hop.
+    A forwarded call impersonates the client. If the client ends its stream normally or cancels it, the same
+    is done to the forwarded stream, so that the control plane can tell the two apart.
+
     `address` returns the address at which the control plane accepts calls, or "" while it does not run.
     `tls` returns the current TLS settings for calls to an address, or None for plain text.
     """

@@ -46,7 +46,7 @@ def hashable_key(value: Any) -> Any:
 def weight(value: Any) -> int:
     """Measures a value's size: the number of JSON values in it, plus one for every 32 characters of text.
 
-    Defaulting and validation use it to estimate their work, which is limited.
+    It is used to limit how much a schema's defaults may add to an object, and the cost of checking them.
     """
     kind = type(value)
     if kind is dict:

@@ -63,8 +63,8 @@ def can_campaign(state: RaftState) -> bool:
 def tick_election(state: RaftState) -> None:
     """Starts an election when the leader has been silent for too long (paper §5.2)."""
     if state.is_vote_unsaved and state.leader == NO_NODE:
-        # The other members' disks may be just as slow. The timer runs backwards during the write, which
-        # gives their votes as much extra time as this write has taken.
+        # This member is writing its vote to disk, and the other voters' disks may be just as slow. Count down
+        # instead of up, so that each tick of this write adds a tick to the time allowed for their votes.
         state.election_elapsed = max(
             state.election_elapsed - 1, -_SLOW_VOTE_TIMEOUTS_MAX * state.settings.election_ticks
         )
@@ -72,7 +72,7 @@ def tick_election(state: RaftState) -> None:
     state.election_elapsed += 1
     timeout = state.election_timeout
     if state.cold and state.leader != NO_NODE:
-        # By then the randomized timeouts of the members that are not cold have expired.
+        # Wait longer than the longest normal election timeout, so that members that are not cold go first.
         timeout += state.settings.election_ticks
     if state.early_election_ticks:
         state.early_election_ticks -= 1
@@ -197,7 +197,8 @@ def has_live_leader(state: RaftState) -> bool:
     """
     if not state.settings.check_quorum:
         return False
-    # With lease reads, a member that has restarted waits until any lease that it confirmed before has ended.
+    # With `lease_reads`, the leader answers reads alone for a while, relying on its followers not to vote.
+    # A restarted member has forgotten when it last heard from the leader, so it waits `election_ticks`.
     if state.now_tick < state.no_vote_until_tick:
         return True
     return (
@@ -252,8 +253,8 @@ def handle_vote_response(state: RaftState, message: VoteResponse) -> None:
     """Counts a vote of the current election."""
     expected_role = RaftRole.PRE_CANDIDATE if message.pre else RaftRole.CANDIDATE
     if state.role is not expected_role:
-        # A candidate's `votes` and `candidacy_votes` are the same dictionary. If it times out and begins
-        # another pre-vote, it gets a new `votes`, while `candidacy_votes` keeps the real votes of this term.
+        # A candidate that has timed out is a pre-candidate again, in the same term. `candidacy_votes` still
+        # has the real votes of that term, so a late vote can complete its majority.
         if state.candidacy_votes and not message.pre:
             _count_late_vote(state, message)
         return

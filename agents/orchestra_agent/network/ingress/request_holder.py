@@ -8,13 +8,15 @@ Once a pod listens, the agent releases the request: it splices the connection to
 HAProxy, which sends the request to a pod. So the agent needs no HTTP and no TLS, and pods see the proxy's
 usual source address. `sleeping.py` creates the holder.
 
-One `ConnectionGate` for each Service port decides when to release. It `is_shut` from the time when the
-Service is scaled to zero until a pod listens, and it `holds` new connections until HAProxy knows that pod
-too. The gates share one `HeldConnections`, which asks for the scaling up and holds at most HELD_MAX
+Each Service port has a `ConnectionGate`. `gate.is_shut` is true from the scaling to zero until a pod listens.
+`gate.holds` says that new connections must wait, and stays true a little longer: until HAProxy has that pod's
+endpoint too. The gates share one `HeldConnections`, which requests the scaling up and holds at most HELD_MAX
 connections.
 
-HAProxy runs in a pod. In its folder, HELD is the name of the subfolder with the backup sockets, and RELEASED
-that of the frontend's socket. A backend's *key* is a digest of its settings, by which HAProxy looks it up.
+HAProxy runs in a pod, and shares a folder with the agent. The backup sockets are in the subfolder HELD. Each
+is named by a *key*: the identifier of the HAProxy backend that gets its requests after their release.
+RELEASED is the file name of the special frontend's socket.
+
 `short_path` yields a path that fits the length limit of Unix sockets. A `ProxySide` is the asyncio protocol
 for one of two spliced connections, and `join` makes it forward its data to the other.
 """

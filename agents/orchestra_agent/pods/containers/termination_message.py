@@ -49,7 +49,7 @@ def make_message_file(
         return file, ()
     path = container.terminationMessagePath or _PATH_DEFAULT
     path = path if path.startswith("/") else f"/{path}"
-    # `volume` is the root of the volume that contains `source`. Here the file is the whole volume.
+    # `volume` is normally the directory of the volume that `source` is in. This file is in no volume.
     return path, (VolumeMount(source=file, target=path, read_only=False, volume=file),)
 
 

@@ -115,6 +115,7 @@ def _missed_events(
         # Going back one stage makes the machine close the sandbox again, which is harmless if it is closed.
         machine.state.stage = Stage.STOPPING
     elif machine.state.stage is Stage.CLOSED and machine.state.deleted:
-        # The pod has ended and was deleted, but was not removed yet. Repeating the deletion makes the machine
-        # remove it. `skip_drain` means not to wait until nodes have stopped routing traffic to the pod.
+        # The pod was deleted and has stopped, but the agent died before it removed the pod's checkpoint.
+        # Repeating the event makes the state machine remove that and the pod's files. `skip_drain` means not
+        # to wait until nodes have stopped routing traffic to the pod.
         yield events.PodDeleted(grace_ns=0, skip_drain=True)

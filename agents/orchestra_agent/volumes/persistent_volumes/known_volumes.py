@@ -5,14 +5,14 @@ or have an outdated object for it. The node then reports its saved object, from 
 the data is. The object of a volume that was moved away or erased is kept for a while too, since it explains
 why the data is gone.
 
-Each object is a file in DATA_DIR/held. In memory they are in `last_known` of the catalog, which is the
-agent's cache of the volumes that the master lists. The catalog's `erased` has the volumes that this node has
-erased, but that a restored store lists again; the node reports an error for them instead of setting them up.
+Each object is saved as a file in the folder `held` of the agent's data directory. The catalog is the agent's
+in-memory cache of volumes. `catalog.volumes` has the master's objects, and `catalog.last_known` the saved
+ones. `catalog.erased` names the volumes whose data this node has erased, but that a restored store lists
+again. The node reports an error for those instead of setting them up.
 
-An object's "version" consists of two counters in an annotation, and the capacity. It rises when the volume
-grows, when its data is replaced or moved, and when the record of its snapshots and its replica is rewritten.
-Unlike the resourceVersion, it can be compared across a restore. `catalog.is_outdated` is true if the master's
-object has a lower version than the saved one.
+A restore also sets resourceVersions back, so objects are compared by `version_of` instead. That version rises
+when a volume grows, when its data is replaced or moved, and when its list of snapshots and copies changes.
+`catalog.is_outdated` is true if the master's object has a lower version than the saved one.
 
 A volume is "marked for erasure" after a user has deleted it or its claim, if its reclaim policy is Delete.
 Its "home" is its folder on the node, which has the data in a subfolder.
@@ -70,10 +70,10 @@ class KnownVolumes:
         self._catalog = catalog
         self._report = report
         self._folder = data_dir / FOLDER
-        # The dictionary `catalog.volumes` itself, and a shallow copy of it, as of the last `_compare`. The
-        # catalog gets a new dictionary for each session with a master, and a new object for each update of a
-        # volume, so `is` detects both.
+        # The catalog gets a new `volumes` dictionary for each session with a master. This is the one that
+        # `_compare` last saw, so a different one means a new session.
         self._catalog_volumes: object = None
+        # A shallow copy of that dictionary. An update replaces a volume's object, so `is` detects it.
         self._seen: dict[str, storage.PersistentVolume] = {}
         self._unsaved: set[str] = set()
         self._changed = asyncio.Event()
@@ -122,7 +122,8 @@ class KnownVolumes:
             if known.metadata.uid == volume.metadata.uid and not self._has_data(known):
                 catalog.erased.add(name)
                 return
-            # The data was not erased yet, or is restored, or this is a new volume. The master's object wins.
+            # Either the data exists despite the mark, or this is a new volume of the same name. Drop the
+            # saved object and use the master's.
             del catalog.last_known[name]
             known = None
         # The annotation PROVIDED is set once the volume's node has created its folder. The holders are the

@@ -7,9 +7,11 @@ Changes collect in a `SharedTable`. A *round* first *seals* them: the changes si
 which fetches the chunks that its agent lacks.
 
 The table's *position* identifies its state after a seal. It has the `number` of seals so far, the store
-revision up to which the table is complete, and the `drain_version` (see `Rounds`) at that time. The table
-also remembers removed objects, for agents that reconnect. An informer that lists its objects may have missed
-earlier removals, so `table.record_list` gets the revision of each such list.
+revision up to which the table is complete, and the `drain_version` (see `Rounds`) at that time.
+
+The table also remembers deleted objects, so that a reconnecting agent can get only what has changed. But an
+informer's LIST does not show earlier deletions. `table.record_list(revision)` tells the table that it may
+have missed deletions up to that revision, so an agent with an older state may need all objects again.
 
 In a small cluster a round finishes at once. In a large cluster it takes AGENT_SECONDS for each agent, and all
 changes that arrive meanwhile share the next round. So the leader sends a bounded number of messages a second.
@@ -45,8 +47,8 @@ _UNSEALED_MAX: Final = 256
 class Rounds:
     """Records changes in `table`, seals them, and wakes the outboxes. Its task runs only while it has work.
 
-    `drain_version` returns `Drains.last_withdrawal` (see `feeds/drains.py`), a counter that rises when a pod
-    is removed from a Service's ready endpoints. Terminating pods wait until all agents have that change.
+    `drain_version` returns a number that rises whenever a pod is no longer a ready endpoint anywhere. A
+    terminating pod keeps running until all agents know that, so such a change is urgent.
     """
 
     def __init__(self, store: Store, informers: Informers, drain_version: Callable[[], int]) -> None:
@@ -54,8 +56,7 @@ class Rounds:
         self._store = store
         self._drain_version = drain_version
         self._nodes = informers.of(NODE)
-        # The informers whose objects are in the table with their resourceVersions. Other entries, such as
-        # image tags, have a fixed revision so high that every reconnecting agent gets them again.
+        # The informers whose revisions determine up to which store revision the table is complete.
         self._informers = self._nodes, informers.of(SERVICE), informers.of(ENDPOINT_SLICE)
         # The wake-up events of all outboxes, as an ordered set.
         self._outbox_events: dict[asyncio.Event, None] = {}
@@ -90,8 +91,8 @@ class Rounds:
         """Records an object's new state, and returns whether it is a change.
 
         `update` is the encoded message for the agents, and `revision` the store revision of the change.
-        `precedes` is the namespace whose pods must not reach their nodes before this change (see
-        `SharedTable.put`).
+        `precedes` is a namespace: each agent gets this change before any later pod of that namespace, even
+        if that is ahead of the next round. So a new pod's node already knows the Services of its namespace.
         """
         return self._change(key, SharedEntry(update, revision), precedes)
 
@@ -104,8 +105,8 @@ class Rounds:
             return False
         if not self._outbox_events:
             if self.table.unsealed_count >= _UNSEALED_MAX:
-                # The calling informer may have delivered only a part of a revision's changes. Revision 0
-                # keeps the table's revision as it is.
+                # Pass 0 so that the table's revision does not advance: one store revision can change several
+                # objects, and the informer that is calling may not have delivered all of them yet.
                 self.table.seal(0, self._drain_version())
         elif self._task is None:
             self._task = asyncio.get_running_loop().create_task(self._run(), name="rounds")
@@ -151,8 +152,8 @@ class Rounds:
     def expedite(self) -> None:
         """Suspends the slowdown by BURST_FACTOR until all changes so far have been through a round.
 
-        It is called when those changes are urgent, such as when agents hold connections to a Service that is
-        scaled to zero until it has an endpoint.
+        Call it for an urgent change. An example is the first endpoint of a Service that was scaled to zero,
+        for which client connections are waiting.
         """
         self._awaited_number = self.table.next_position_number()
 

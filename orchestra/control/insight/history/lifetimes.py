@@ -34,7 +34,7 @@ class Lifetimes:
     async def _creation(self, namespace: str) -> _Creation | None:
         if namespace not in self._namespaces:
             creation = None
-            # `guarded_store` is the key-value store below the objects. A serializable read is a local one.
+            # Read the raw key-value entry, for its create_revision. `serializable` reads this master's copy.
             kv = await self._objects.guarded_store.get(
                 NAMESPACE.key("", namespace).encode(), serializable=True
             )
@@ -56,7 +56,8 @@ class Lifetimes:
             return False
         if mark.revision:
             return mark.revision >= creation.revision
-        # A mark of release 0.5.0 has only its time, and a creation's time is rounded down to a second.
+        # Marks written by Orchestra 0.5.0 have no revision, so compare times. creationTimestamp is rounded
+        # down to a second, so a mark from that same second could still be from the deleted namespace.
         return mark.time >= creation.time + 1
 
     async def samples(self, series: UsageSeries | None, namespace: str, since: float, until: float) -> bytes:
@@ -70,7 +71,8 @@ class Lifetimes:
             creation = await self._creation(namespace)
             if creation is None:
                 return b""
-            # An old sample may merge several measurements. Skip those that include any up to the creation.
+            # Older samples are downsampled to one per five minutes. `first_after` also skips such a sample if
+            # it may include measurements from before the namespace was created.
             since = max(since, series.first_after(creation.time))
         return series.between(since, until)
 

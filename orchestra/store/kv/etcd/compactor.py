@@ -2,8 +2,7 @@
 
 Orchestra can keep its objects in etcd instead of its own key-value store. The leader among the masters
 (control plane servers) then runs this module. It keeps the amount of history that a `Retention` specifies: at
-least `revisions` revisions, unless their values exceed `value_bytes`. Orchestra's own store raises these
-limits as its number of keys grows, but for etcd they are fixed.
+least `revisions` revisions, unless their values exceed `value_bytes`.
 """
 
 import asyncio
@@ -25,7 +24,8 @@ RETRY_MS_MAX: Final = 30_000
 class CompactionPlanner:
     """Decides when to compact, from the revisions and bytes written since the planner's creation.
 
-    It does no I/O, and remembers one revision for each hundredth of the retained history.
+    It does no I/O. To find the revision at which the history fits the byte limit, it samples the total bytes
+    written. It takes a sample whenever another 1 % of either limit has been written.
     """
 
     def __init__(self, retention: Retention, revision: int) -> None:

@@ -1,21 +1,21 @@
 """Builds the write requests for custom objects: chooses their version, and computes their managed fields.
 
 The write verbs in `verbs/`, such as patch and apply, call `CustomWriter` for every kind that is not built in.
-`write_options.view` and `form` are the `CustomVersion` of the CustomResourceDefinition (CRD) in which a
-request is made. A `WriteScope` is the context in which managed fields are recorded: the field manager, the
-version (`form`), a lookup of the other versions (`form_of`), the subresource and the time. The store keeps
-managed fields in a compressed encoding, which is called "packed".
+A `CustomVersion` is one API version of a CustomResourceDefinition (CRD). The one that a request uses is
+`write_options.view`, and variables that hold it are named `form`. A `WriteScope` is the context in which
+managed fields are recorded: the field manager, the version (`form`), a lookup of the other versions
+(`form_of`), the subresource and the time. The store keeps managed fields in a compressed encoding, which is
+called "packed".
 
-A custom object's `content` is the JSON of all its fields except apiVersion, kind and metadata. A request's
-`with_version` stores its arguments in the request, and converts nothing.
+A custom object's `content` is the JSON of all its fields except apiVersion, kind and metadata. `with_version`
+is a setter: it gives a write request its version, its converter and, for an update, the stored object.
 
 Each field manager's entry is in the version that the manager used. Updating the entries may therefore need
 the conversion webhook. That is why it happens here, and not in the synchronous step that records the managed
 fields of other writes (`writes/chain.py`).
 
-`run_in_thread_if_long` and a request's `run_pure_step` call a function, in a thread if it may take long. It
-may if the object is large, or if the version `is_slow_to_load`: its schema is large and has not been compiled
-yet.
+`run_in_thread_if_long` and a request's `run_pure_step` call a function. They use a thread for a large object,
+and for a version that `is_slow_to_load`, which means that it has a large schema that is not compiled yet.
 """
 
 from collections.abc import Callable
@@ -128,19 +128,18 @@ class CustomWriter:
             # This prunes and defaults the stored object, and converts it to the request's version.
             [old] = await self._converter.served([stored], form)
         scope = self._managers.scope(kind, subresource, write_options)
-        # `managers` receives the new object's packed managed fields, or None.
         if is_unconverted:
-            new, managers = make(scope, write_options, old)
+            new, packed_fields = make(scope, write_options, old)
         else:
             # `weight_of` estimates the work on an object, in bytes.
             is_long = weight_of(old) > OFFLOAD_THRESHOLD_BYTES or size > OFFLOAD_THRESHOLD_BYTES
-            new, managers = await self.run_with_conversions(
+            new, packed_fields = await self.run_with_conversions(
                 scope, is_long, lambda scope: make(scope, write_options, old)
             )
         if new is None:
             return None
         request: CustomUpdate = CustomUpdate(
-            kind, new, old, subresource, dry_run, write_options, packed_managed_fields=managers
+            kind, new, old, subresource, dry_run, write_options, packed_managed_fields=packed_fields
         ).with_version(form, self._converter, stored)
         request.is_unconverted = is_unconverted
         await self._default_and_record(request)
@@ -159,7 +158,8 @@ class CustomWriter:
         # Computes the packed managed fields that the object has after this write.
         pack = partial(recording.pack_after_write, new=new, old=old)
         if old is not None and new.content != old.content and request.form.definition.webhook:
-            # If the webhook fails, fall back to comparing the fields of other versions by their paths alone.
+            # If the webhook fails, fall back to computing the managed fields without converting the objects,
+            # as if each field had the same path in all versions.
             with suppress(InternalError):
                 request.packed_managed_fields = await self.run_with_conversions(scope, request.is_large, pack)
                 return
@@ -171,8 +171,8 @@ class CustomWriter:
         """Runs a synchronous step that may convert objects through its scope.
 
         The step cannot await the webhook. So it is aborted at each conversion that is not cached yet, and is
-        restarted when the webhook has responded. It needs a few conversions for each version that has a field
-        manager.
+        restarted when the webhook has responded. That happens a few times for each API version that appears
+        in the object's managedFields.
 
         is_long: whether to run the step in a thread.
         Raises: InternalError if a conversion fails.

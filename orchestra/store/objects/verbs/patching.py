@@ -3,14 +3,13 @@
 `writer.py` calls it for JSON patches, merge patches and strategic merge patches. `applying.py` calls it for
 the three-way merge with the last-applied annotation.
 
-`write_options.view`, also called `form`, is a `Resource`: the kind in the API version of the request, which
-may differ from the stored version. None stands for the stored version. A Resource's `stored` is the Kind in
-which the store keeps the objects, and its `from_stored` and `to_stored` convert an object between the two.
+A request may use another API version of a kind than the one that is stored. A `Resource` describes the
+request's version, and its `from_stored` and `to_stored` convert objects. Its `stored` is the stored Kind.
+`write_options.view` and each `form` here are such a Resource, or None if the request uses the stored version.
 
-A "strict" write (`write_options.strict`) gets exactly Kubernetes' behaviour and messages. All writes through
-the REST API are strict. Orchestra's own gRPC API is strict only for custom resources, and otherwise uses
-Orchestra's own messages. That is independent of `write_options.unknown_fields`, Kubernetes' fieldValidation,
-which can be "Strict" too.
+`write_options.strict` asks for exactly Kubernetes' behaviour and error messages. It is true for all REST
+writes, and for writes of custom resources through Orchestra's own gRPC API. It is unrelated to the value
+"Strict" of `write_options.unknown_fields`, which is Kubernetes' fieldValidation.
 
 `to_json` converts a protobuf message to its JSON form, and `to_manifest` also adds apiVersion and kind. With
 `fill_required=False`, they leave out required fields that are unset. `large_json` is like the module `json`,
@@ -195,7 +194,7 @@ def _apply_patch(
     )
     problems = [*decoded.problems]
     if patch_type == "strategic" and not write_options.strict:
-        # The gRPC API refuses unknown fields. A leftover directive such as `$patch` must not count as one.
+        # Patch directives such as `$patch` may remain in the merged object. Do not report them as fields.
         problems = [each for each in problems if not (each.path and is_directive(str(each.path[-1])))]
     if schema_of(type(old)).is_custom:
         # Prunes the custom object by its schema and sets its defaults.
@@ -241,6 +240,8 @@ def _check_type(
         raise invalid(type_[1], name, [Violation("patch", why)]) if write_options.strict else BadRequest(why)
     if write_options.strict and is_custom and not all(stated):
         raise invalid(type_[1], name, [Violation("patch", why)])
+    # A strict patch must not remove apiVersion, except from the Scale of a custom object. A custom object
+    # that has lost its own apiVersion was refused just above.
     is_scale_of_custom_object = write_options.view is not None and not write_options.view.stored.is_built_in
     if write_options.strict and not stated[0] and not is_scale_of_custom_object:
         raise BadRequest(why)
@@ -363,8 +364,8 @@ def first_applied(obj: ObjectT, manifest: Mapping[str, Any]) -> ObjectT:
     """Returns the object that the first apply creates: a copy of `obj` with the last-applied annotation."""
     new = copy_of(obj)
     if schema_of(type(obj)).is_custom:
-        # As in later applies, null stands for a field that is left out. `content` is the encoded JSON of all
-        # fields except apiVersion, kind and metadata.
+        # Merging into {} drops the fields that are null, which later applies drop too. `content` is the
+        # encoded JSON of all fields except apiVersion, kind and metadata.
         cast("custom.CustomObject", new).content = encoded_content(merge_patch({}, content_of(obj)))
     new.metadata.annotations[LAST_APPLIED] = manifest["metadata"]["annotations"][LAST_APPLIED]
     return new

@@ -75,12 +75,11 @@ class ReadQueue:
         # Whether the core has answered a request without an index, as it does while there is no leader. The
         # request is then repeated at the next tick.
         self._was_rejected = False
-        # A read index that was not applied yet when it arrived, and the time of its arrival. It is replaced
-        # only after it has been applied, so it shows how long this member has been behind.
+        # For `behind_since`: a read index that arrived before it was applied, and the time of its arrival.
+        # Later indexes do not overwrite it until it has been applied.
         self._awaited = (0, 0.0)
-        # When the first request after the last read index was sent; None if there is no such request.
-        # Requests are repeated until an index arrives, even if no read waits any more, so that this is
-        # cleared.
+        # For `behind_since`: when the oldest request since the last received index was sent, or None. Only
+        # the arrival of an index resets it, so requests are repeated until then, even if all reads time out.
         self._unanswered_since: float | None = None
 
     def __len__(self) -> int:

@@ -54,7 +54,7 @@ class Standby:
         self._due_at = self._due_at or time.monotonic() + _SETTLE_S
 
     def prepare_early(self) -> None:
-        """Makes a pending preparation due now, while the spawner waits for a killed container to exit."""
+        """Makes a scheduled preparation due now. Call it when the spawner has time to spare."""
         self._due_at = min(self._due_at, time.monotonic())
 
     def prepare(self, forker: Forker) -> None:
@@ -70,8 +70,8 @@ class Standby:
         """After 10 s without a start: undoes what was prepared, then releases code pages."""
         if not self._idle_at or self._idle_at > time.monotonic():
             return
-        # `unstarted` has the uids of the pods that have a sandbox but no container yet. The Forker forks
-        # extra processes in advance for them. Stop expecting their starts.
+        # `unstarted` has the uids of the pods that have a sandbox but no container yet. Clear it, so that the
+        # Forker no longer forks a process in advance for each of them.
         forker.unstarted.clear()
         forker.spare_namespaces.close()
         if forker.preforked.has_any:

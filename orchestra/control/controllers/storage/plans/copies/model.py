@@ -7,7 +7,8 @@ docs/volume-copies.md for the feature. The plans use these terms:
   pending clean-up, and the current *task*: a move, a snapshot, a restore or a failover.
 - The *replica* is a periodic copy on a second node, for a volume whose StorageClass asks for that.
 - To *install* a copy is to make it the volume's data on its node.
-- A *job* is the name under which the failures of some commands are counted, such as those of one task.
+- A *job* is work that agents do by running commands, and that is retried with its own back-off. It has a name
+  such as "replica" or "task/ID", and is unrelated to Kubernetes Jobs.
 - The *leading master* is the master that runs the controllers. A node is *lost* while its agent is not
   connected to it.
 
@@ -102,9 +103,8 @@ class Write:
         if self.node:
             volumes.set_node(volume, self.node)
         write_copies(volume, self.copies)
-        # The annotation orchestra.dev/version is GENERATION.SERIAL. This increments SERIAL, and with
-        # `new_data` also GENERATION. Nodes save the PersistentVolume object on their disks. After the
-        # cluster's objects were restored from a backup, the version shows whether a node's object is newer.
+        # Increments the volume's version counter, an annotation. Nodes save the PersistentVolume object on
+        # their disks. If the cluster is restored from a backup, the counter shows which object is newer.
         advance(volume, new_data=self.new_data)
 
 
@@ -142,7 +142,8 @@ class ColocationGroup:
     """The pods and volumes that must share a node with a volume, because one pod may mount several claims."""
 
     pods: Sequence[core.Pod]
-    # The other volumes that Orchestra has provisioned, including those that move in the same task.
+    # The other volumes of the group that Orchestra has provisioned. During a move, when the pods are deleted,
+    # they are found by the id of the task, which their records share.
     others: Sequence["VolumeObserved"] = ()
     # The volumes of these pods that a user has created. They cannot be moved.
     user_volumes: Sequence[storage.PersistentVolume] = ()
@@ -164,8 +165,8 @@ class VolumeObserved:
     now_ns: int
     # The wall clock, in seconds since the epoch.
     wall_seconds: int
-    # How long an agent's lease lasts, which each confirmed heartbeat renews. When it expires, the agent stops
-    # the StatefulSet pods that must never run twice (see `objects/pods/fencing.py`).
+    # How long a lost node may keep running pods that have the annotation orchestra.dev/at-most-one: "true".
+    # After this time its agent stops them, so that their replacements can safely start on another node.
     lease_ns: int
     # The consecutive failures, by job.
     failures: Mapping[str, JobFailures] = field(default_factory=dict)
@@ -253,7 +254,7 @@ class VolumeObserved:
     def copy_commands(self, sender: str, source: str, receiver: str, target: str) -> Commands:
         """Builds the commands that copy the folder `source` on `sender` to the folder `target` on `receiver`.
 
-        If `target` is empty, the receiver keeps the files only as a draft, on which a later transfer builds.
+        If `target` is empty, the receiver keeps the files as unfinished work, for a later copy to reuse.
         """
         if sender == receiver:
             return self.command(sender, CopyCommand.COPY, source=source, target=target)
