@@ -68,7 +68,7 @@ def pids_max(proc: Path = Path("/proc/sys/kernel")) -> int:
 
 
 def measure(data_dir: Path) -> PressureReading:
-    """Reads the machine's capacity and what is available. It makes only five small reads."""
+    """Reads the machine's capacity and what is available."""
     total, free = total_and_available_memory()
     disk = os.statvfs(data_dir)
     pids = pids_max()
@@ -150,8 +150,8 @@ def shortages(
 ) -> list[Shortage]:
     """Returns the thresholds that are met, with memory first because it is the most urgent.
 
-    `percent` scales all thresholds. With more than 100, the caller checks that there is room to spare. It
-    may then end the condition DiskPressure at once, instead of keeping it for a while after the shortage.
+    `percent` scales all thresholds. For example, with 120 a signal is also returned if it is less than 20%
+    above its threshold.
     """
     found = []
     for signal in EvictionSignal:
@@ -176,14 +176,13 @@ class Candidate:
 def request_of(pod: core.Pod, resource: str) -> int:
     """Returns the request to compare a pod's usage with: the pod-level request, or its containers' sum.
 
-    The pod's overhead counts only on top of a request. Source: Kubernetes' GetResourceRequestQuantity.
+    `spec.overhead` is added, unless that request is 0. Source: Kubernetes' GetResourceRequestQuantity.
     """
-    # The pod's spec without its overhead.
-    spec = core.PodSpec(
+    without_overhead = core.PodSpec(
         initContainers=pod.spec.initContainers, containers=pod.spec.containers, resources=pod.spec.resources
     )
-    # The calls return a pod's effective requests, by resource name.
-    return pod_amounts(pod.spec)[resource] if pod_amounts(spec).get(resource) else 0
+    # `pod_amounts` returns a pod's effective requests, by resource name.
+    return pod_amounts(pod.spec)[resource] if pod_amounts(without_overhead).get(resource) else 0
 
 
 def is_never_evicted(pod: core.Pod) -> bool:

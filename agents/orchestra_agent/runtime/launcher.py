@@ -24,7 +24,8 @@ from orchestra_agent.runtime.contract import RuntimeFailure
 from orchestra_agent.runtime.spawner.linux import process_tags
 
 # The spawner's `python -c` program. Its first argument is the directory that contains `orchestra_agent`.
-# `protect_at_start` makes it run from a read-only mount of Python, which containers then cannot modify.
+# `protect_at_start` makes the spawner run from a read-only mount of the Python executable. A container could
+# otherwise overwrite that file through /proc/self/exe (CVE-2019-5736).
 _BOOTSTRAP = (
     "import sys; sys.path.insert(0, sys.argv[1]); "
     "from orchestra_agent.runtime.spawner import own_program; own_program.protect_at_start(sys.argv[2:]); "
@@ -42,9 +43,9 @@ _SPAWNER = Path(spawner.__file__).parent
 # A killed process exits only when it is scheduled, which takes a while on a busy machine.
 _KILL_TIMEOUT_S = 10.0
 _KILL_PAUSE_S = 0.002
-# File descriptors that a new spawner inherits and keeps open. An agent that runs without root has a helper
-# process that keeps the agent's Linux namespaces alive. The agent adds its connection to the helper to this
-# list, so that the helper lives as long as the spawner.
+# File descriptors that a new spawner inherits and keeps open. `network/rootless/setup.py` adds a connection
+# to the process that holds the user and network namespaces of a rootless agent. The open connection keeps
+# that process running for the spawner's pods, even after the agent exits.
 HELD_BY_SPAWNER: list[int] = []
 
 
@@ -92,9 +93,9 @@ class SpawnerFiles:
     def node_tag(self) -> int:
         """Returns the node's tag, which is created at the first start. Repairs the files that store it.
 
-        Without the tag, a dead spawner's processes cannot be found. The agent also registers with it, so that
-        masters can tell a restarted agent from a second one with the same node name. So there are two files,
-        and the tag survives damage to either.
+        Without the tag, a dead spawner's processes cannot be found. The control plane also uses the tag to
+        tell a restarted agent from a second agent with the same node name. The tag is therefore stored in two
+        files, and survives damage to either.
         """
         plain = _read_words(self.tag)
         checked = _read_words(self.tag_copy)
@@ -195,8 +196,7 @@ def start_spawner(files: SpawnerFiles, runtime: str, linger_s: float) -> tuple[i
     """Starts a spawner. Returns its pid (0 if it is not this process's child) and a connection to it.
 
     `runtime` is `namespaces`, `host` for plain processes, or `auto`. A spawner without an agent keeps its
-    containers for `linger_s`, or indefinitely if that is negative. The agent's threads do no harm here,
-    because subprocess runs no Python between fork and exec. Raises: RuntimeFailure.
+    containers for `linger_s`, or indefinitely if that is negative. Raises: RuntimeFailure.
     """
     with contextlib.suppress(FileNotFoundError):
         files.socket_path.unlink()
@@ -214,11 +214,12 @@ def start_spawner(files: SpawnerFiles, runtime: str, linger_s: float) -> tuple[i
     ready_r, ready_w = os.pipe()
     directory = files.directory.resolve()
     arguments = ["start", str(listener.fileno()), str(files.node_tag()), runtime, str(linger_s), str(ready_w)]
-    # Orchestra's own programs run from these directories. They stay visible in containers even if they are
-    # below /tmp, of which each container has its own.
+    # Orchestra's code and its Python are in these directories. The spawner keeps them visible in containers
+    # even if they are below /tmp, where each container gets a private directory.
     programs = [str(Path(orchestra.__file__).parents[1]), sys.prefix, sys.base_prefix]
     arguments += [str(directory), *programs, *_hidden_directories(directory)]
     try:
+        # Forking is safe although the agent has threads: Popen runs no Python code between fork and exec.
         with (files.directory / "spawner.log").open("ab") as output:
             process = subprocess.Popen(
                 [*spawner_program(), *arguments],

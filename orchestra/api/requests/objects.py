@@ -55,10 +55,10 @@ def parse_resource_version(resource_version: str) -> int:
 
 
 async def first_readable_revision(store: Store, attributes: Attributes, revision: int) -> int:
-    """Returns 0 if the caller may read `revision`, and otherwise the revision that created the namespace.
+    """Returns 0 if the caller may read `revision`, and otherwise the oldest revision that it may read.
 
-    The store may keep old revisions for a long time. They can hold the objects of a deleted namespace with
-    the same name, which a role in the present namespace must not reveal.
+    That is the revision at which the request's namespace was created. Older ones can hold the objects of a
+    deleted namespace with the same name, so reading them needs a cluster-wide permission.
     """
     caller = CALLER.get()
     if revision <= 0 or not attributes.namespace or caller.user.is_superuser:

@@ -23,15 +23,15 @@ _OUTCOMES: dict[int, Outcome] = {
 class WriteCalls(KindCalls):
     """A base class of Client. Objects are protobuf messages, or manifests as dictionaries.
 
-    A custom object can also be a ParsedObject, which gives its JSON content a typed `metadata`. ObjectOrAnyT
-    is the type of the object that was passed, or Any for a dictionary.
+    A custom object can also be a ParsedObject, a wrapper of its JSON with a protobuf `metadata` attribute.
+    The methods return an object of the type that was passed, which the type variable ObjectOrAnyT expresses.
 
-    A request carries its object in an "envelope", the message `api.Object`, which can hold any kind.
-    `from_envelope` unpacks a response; its second argument decides whether a custom object becomes a
-    dictionary or a ParsedObject.
+    Requests and responses carry the object in an "envelope", the message `api.Object`, which holds any kind.
+    `from_envelope(answer, obj)` unpacks it, as a ParsedObject if `obj` is one.
 
-    KindCalls provides discovery and `_call`, whose first argument picks the gRPC method from the stubs of
-    one server (an "endpoint"). `write=True` forbids repeating a call that may have been executed.
+    `_call`, from KindCalls, makes a gRPC call. Its first argument is given the connection to an API server
+    (`endpoint`), and returns the method to call. `write=True` forbids repeating a call that may have been
+    executed.
 
     If this client has just written a CustomResourceDefinition, a write of an object of that kind waits until
     the kind is served. `_remember_if_definition` records those definitions, and returns its argument.

@@ -76,13 +76,11 @@ def local_ingresses(
 
 
 def _may_speak_http(port: core.ServicePort) -> bool:
-    """Guesses from its names and its number whether a Service's port serves HTTP.
-
-    `guessed_scheme` assumes HTTP for any NodePort. That guess counts here only if the port has no name that
-    could contradict it.
-    """
+    """Guesses from its names and its number whether a Service's port serves HTTP."""
     names = [each for each in (port.appProtocol, port.name, port.targetPort.strVal) if each]
     has_web_name = any(each.partition("-")[0] in ("http", "web", "ui") for each in names)
+    # `guessed_scheme` returns "http" for ports 80 and 8080, but also for most ports that have a nodePort.
+    # Trust the latter only for an unnamed port, so that one named "postgres" gets no Ingress.
     return has_web_name or (guessed_scheme(port) == "http" and (not names or port.port in (80, 8080)))
 
 
@@ -165,8 +163,8 @@ class LocalhostIngresses:
             # Try HTTP first, and HTTPS only after a redirect, because a public CA may never issue the
             # certificate.
             http_route = route._replace(has_tls=False)
-            # This repeats the request until it is answered, waiting cannot help, or the time is up. `status`
-            # is the last HTTP status, and `why_not` is the reason why the route has not answered, or "".
+            # This retries until the route answers, fails permanently, or times out. `outcome.status` is the
+            # last HTTP status, and `outcome.why_not` is the reason for a failure, or "".
             outcome = await wait_for_route(self._client, ingress, http_route, _ANSWER_SECONDS, _LOOPBACK)
             if route.has_tls and not outcome.why_not and outcome.status in (301, 302, 307, 308):
                 outcome = await wait_for_route(self._client, ingress, route, _ANSWER_SECONDS / 2, _LOOPBACK)

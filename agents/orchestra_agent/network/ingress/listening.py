@@ -1,11 +1,13 @@
 """Tracks the ports on which the ingress proxy (HAProxy) listens, and publishes each change.
 
-A front is one port that Ingresses or a Gateway need (`Front` in `routes_v1.proto`). A front with a
-`target_port` is behind a Gateway's Service; any other is on one of the node's own ports. `ports.py` assigns
-each front its addresses on the node, and moves it to another port if its own is not available. The resulting
-`PortAssignment` has the (host, port) pairs of each front in `listening`. The first pair is the primary one,
-whose port the node reports to the control plane. `moved` and `unserved` say why a front has another port or
-none.
+A front is one port that Ingresses or a Gateway need (`Front` in `routes_v1.proto`). Clients connect either
+directly to the node at the front's `port`, or to a Gateway's Service, which forwards to the front's
+`target_port` on the node. In the first case `target_port` is 0.
+
+`ports.py` assigns each front its addresses on the node, and may move it to another port, such as 8080 for 80.
+The resulting `PortAssignment` has the (host, port) pairs of each front in `listening`. The first pair is the
+primary one, whose port the node reports to the control plane. `moved` and `unserved` say why a front has
+another port or none.
 
 This module decides when to repeat that assignment. It also opens the ports in the firewall and records
 Events. The proxy outlives a restart of the agent (the node's daemon, which runs this code), so the assignment
@@ -86,16 +88,16 @@ class ListeningPorts:
         front_list = list(fronts)
         inputs = (front_list, address, _host_ports(pods, address))
         is_local = ip_address(address).is_loopback
-        # Nodes on loopback addresses share a machine, and one of them also listens on 127.0.0.1 and ::1. They
-        # always retry, because that node may have stopped.
+        # The nodes of a local cluster share one machine, each with its own loopback address. Only one of them
+        # can also listen on 127.0.0.1 and ::1. All keep retrying, so that another takes over if it stops.
         wants_retry = bool(before.unserved or before.moved or is_local)
         is_due = wants_retry and now > self._last_chosen_at + _TRY_AGAIN_S
         if is_bound and not is_due and self._last_assignment == before and self._last_inputs == inputs:
             return before
         known = {*before.listening, *before.unserved} if is_bound else set()
         for front in front_list:
-            # This front is about to listen on all addresses. That fails while an agent on this machine serves
-            # a Service on a loopback address with the same port, so such agents are asked to close it.
+            # This new front will bind the wildcard address, which fails if the port is in use at any address.
+            # Agents on this machine may be proxying a Service at 127.x.y.z on that port, so ask them to stop.
             if not (is_local or front.target_port or front.name in known):
                 await ask_agents_to_free_port(ProxyPort(self._ports.preferred_port(front), "TCP", address))
         assignment = await asyncio.to_thread(self._ports.choose, *inputs, before, is_bound=is_bound)

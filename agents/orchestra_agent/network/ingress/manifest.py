@@ -99,7 +99,8 @@ def manifest(name: str, command: Sequence[str], folder: str, environment: ProxyE
 def with_unique_uid(pod: core.Pod, suffix: str) -> core.Pod:
     """Returns a copy whose uid ends with `suffix`, which the caller chooses at random.
 
-    An earlier pod with the same manifest then has another uid, so its cleanup cannot remove the new pod.
+    Two pods with the same manifest would otherwise have the same uid. The agent, while still cleaning up
+    after the old pod, could then remove the new one.
     """
     copy = core.Pod(metadata=pod.metadata, spec=pod.spec)
     copy.metadata.uid = copy.metadata.annotations[HASH] = pod.metadata.uid + suffix

@@ -1,7 +1,7 @@
 """Passive health checking for the agent's userspace proxy: tracks the endpoints that failed to accept.
 
-The agent is the node's daemon. Its proxy accepts connections at node ports and host ports, and at the
-loopback addresses that replace cluster IPs on a node without a pod network, and forwards them to endpoints.
+The agent is the node's daemon. Its proxy forwards connections from node ports and host ports to endpoints. On
+a node without a pod network it also serves the Services themselves, at addresses in 127.0.0.0/8.
 
 An endpoint is unhealthy after it has refused a connection or timed out, and the proxy then chooses it last. A
 background task probes it until it accepts, so that no client has to try it. This also works while no master

@@ -90,8 +90,8 @@ class PodResizer:
     def retry_if_deferred(self) -> None:
         """Retries a deferred resize, because another pod has ended or has shrunk."""
         if phase_of(self._state) in FINISHED:
-            # This avoids an endless loop: each status report of a finished pod retries all deferred resizes,
-            # and each retry reports the pod's status again.
+            # Reporting a finished pod's status calls this method on every pod, including that one. `sync`
+            # would cause another status report, and so an endless loop.
             return
         # The pod's condition PodResizePending is stored as (type, reason, message).
         if self._state.resize_condition is not None and self._state.resize_condition[1] == "Deferred":

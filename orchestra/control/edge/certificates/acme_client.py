@@ -5,7 +5,8 @@ TLS certificates from an ACME server such as Let's Encrypt. The client is a sepa
 library blocks, and its memory would otherwise stay in the master.
 
 Each call is one line of JSON on the child's standard input, and its answer is one line on the child's
-standard output. In error messages, "it" is the ACME server: the caller puts the server's name in front.
+standard output. The error messages continue a text such as "cannot use the authority NAME: ", so "it" in them
+is the ACME server.
 """
 
 import asyncio

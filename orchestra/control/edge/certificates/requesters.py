@@ -4,9 +4,9 @@ Only one namespace, the host's owner, gets a certificate for a host. That is the
 host in an Ingress, a Gateway or a route, for as long as it keeps naming it. `controllers.py` fills the index,
 and `issuer.py` and `status.py` read it.
 
-The owners are persisted as records (`acme_state.py`), so they survive when another master takes over the
-controllers. The parameter `owners` has these records by key, which is the host, or _WILDCARD_PREFIX plus the
-host for a wildcard. A record has the namespace in `text`, and expires at the Unix time `keep`.
+The owners are persisted (see `acme_state.py`), so they survive when another master takes over the
+controllers. The parameter `owners` maps a host, or _WILDCARD_PREFIX plus a wildcard host, to its stored
+`StateRecord`. The record's `text` is the owning namespace, and its `keep` is the Unix time when it expires.
 
 `DesiredCertificates` is what one object requests. `secrets` has the hosts for each Secret's name, and
 `named_hosts` has all of the object's hosts, even those without a certificate. `issuer` selects the
@@ -140,19 +140,19 @@ class RequesterIndex:
         found = [self.objects[ref] for ref in sorted(self.secrets.get(key, ()))]
         return sorted(found, key=lambda each: each.obj.metadata.creationTimestamp.seconds)
 
-    def _namespaces_naming(self, host: str, namespace: str) -> Iterator[tuple[_Since, str]]:
+    def _namespaces_naming(self, host: str, asking_namespace: str) -> Iterator[tuple[_Since, str]]:
         """Yields (since when, namespace) for each object that names a host.
 
-        An HTTPRoute or a GRPCRoute names the host on behalf of its Gateway's namespace. Routes that are in
-        `namespace` are left out, so that its own route on another namespace's Gateway does not count against
-        it.
+        For an HTTPRoute or a GRPCRoute, it yields the namespace of the route's Gateway. It skips the routes
+        in `asking_namespace`, which wants a certificate for the host. That namespace could otherwise lose the
+        host to another one, merely by attaching a route to the other's Gateway.
         """
         for ref, since in self._objects_by_host.get(host, {}).items():
             yield since, ref.namespace
-        # `front` is the name of a listening port, which for a Gateway is NAMESPACE/GATEWAY/PORT. `source` is
-        # the object that defines the rules, as KIND/NAMESPACE/NAME.
+        # `source` is an object with routing rules for the host, as KIND/NAMESPACE/NAME. `front` is where they
+        # are served: NAMESPACE/GATEWAY/PORT for a port of a Gateway, or nodes/PORT for a port of the nodes.
         for front, created, source in self._table.sources_of(host):
-            if front.count("/") == 2 and "Route/" in source and source.split("/")[1] != namespace:
+            if front.count("/") == 2 and "Route/" in source and source.split("/")[1] != asking_namespace:
                 yield (created, 0), front.partition("/")[0]
 
     def _is_named_by(self, host: str, owner: str, namespace: str) -> bool:
@@ -166,7 +166,7 @@ class RequesterIndex:
         )
 
     def owner(self, host: str, namespace: str, owners: Records) -> str:
-        """Returns the namespace that owns a host. `namespace` is the one that asks, and must name the host.
+        """Returns the namespace that owns a host. `namespace` wants a certificate for it, and must name it.
 
         The recorded owner keeps a host while it names it. Otherwise the host goes to the namespace that has
         been issued a wildcard for it, or else to the first namespace that named it.
@@ -178,9 +178,10 @@ class RequesterIndex:
         return owner or min(self._namespaces_naming(host, namespace))[1]
 
     def _wildcard_owner(self, wildcard: str, namespace: str, owners: Records) -> str:
-        """Returns the namespace that owns a wildcard, or one that keeps `namespace` from getting it.
+        """Returns the owner of a wildcard, or a competitor (other than `namespace`) if there is one.
 
-        Until the wildcard is issued, any other namespace that names a host below it is such a competitor.
+        Until *.example.com is issued, a competitor is any namespace that names a host like a.example.com.
+        Afterwards, it must be the recorded owner of such a host.
         """
         if namespace == SYSTEM_NAMESPACE:
             # kube-system gets any wildcard. A user who can read its Secrets has the private key of the
@@ -191,7 +192,6 @@ class RequesterIndex:
         )
         owner = self._recorded_owner(_WILDCARD_PREFIX + wildcard, namespace, owners)
         if owner:
-            # Another namespace takes the wildcard away only if it is the recorded owner of a host below it.
             competitors = (self._recorded_owner(host, namespace, owners) for host in below)
         else:
             owner = min(self._namespaces_naming(wildcard, namespace))[1]

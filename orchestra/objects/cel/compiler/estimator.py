@@ -86,7 +86,7 @@ class _Estimate:
     # The size of its value, or None if that is unknown.
     size: _Size | None = None
     # The path to the value in the schema: a variable's name, then field names or `@items`, `@indices`,
-    # `@keys` and `@values`. Whatever the variable is, the rest of the path is looked up in the root type.
+    # `@keys` and `@values`. As in Kubernetes, every path is resolved as if its variable were `self`.
     path: tuple[str, ...] = ()
     # The sizes of the value's elements, if it derives from a literal.
     entries: _EntrySizes | None = None
@@ -202,11 +202,11 @@ class _Estimator:
         result_estimate = self.estimate(result)
         cost = range_estimate.cost + start_estimate.cost + result_estimate.cost
         if node.value == (UNUSED_VARIABLE,):
-            # This fold has no loop. It only binds a value to a name, as in `optMap`.
+            # This fold does not loop. It means "let `node.name` be `start` in `result`".
             self._locals = outer
             if node.name == "@target":
-                # cel-go's `optMap` does not bind its receiver to a name. It evaluates the receiver twice, in
-                # place of the two uses of the name here, which cost 1 each.
+                # Our parser expands the macro `x.optMap(...)` to "let @target be x", and reads @target twice,
+                # at a cost of 1 each. cel-go evaluates x twice instead, so charge for that.
                 cost = 2 * start_estimate.cost + result_estimate.cost - 2
             return _Estimate(cost, result_estimate.size, (), result_estimate.entries)
         entries = range_estimate.entries

@@ -10,8 +10,9 @@ encrypt and decrypt, with the store key as associated data. `Trust` is the clust
 settings, and `Trust.encrypted` lists the resources that are encrypted in addition to Secrets.
 
 `MasterKeys` holds the newest `Trust` and keyring that this master has seen. `Trust.version` grows with each
-change. `Trust.stage` is the cluster's progress from no authentication to full security, which `orchestra
-cluster secure` advances: OPEN, PREPARING, MOVING, SECURE. From MOVING on, all masters have the keyring.
+change. `Trust.stage` is the step that `orchestra cluster secure` has reached in securing a running cluster:
+OPEN (no security), PREPARING (masters get the keyring), MOVING (encryption is on), and SECURE (callers also
+need credentials).
 """
 
 import asyncio
@@ -116,7 +117,7 @@ class EncryptedStore:
         result = await self._store.range(request)
         for first in range(0, len(result.kvs), _STEP_KEYS):
             if first:
-                # Lets other tasks run if the work on large API responses has kept the event loop busy.
+                # Lets other tasks run if this event loop iteration has used up its time for API responses.
                 await yield_if_due(for_response=True)
             if _has_encrypted(result.kvs[first : first + _STEP_KEYS]):
                 return await self._decrypt_all(result)
@@ -237,8 +238,8 @@ class _DecryptingWatch:
     @property
     def read_revision(self) -> int:
         """The revision up to which all events have been delivered."""
-        # While a batch is being decrypted, the inner watch's revision covers undelivered events. The result
-        # is then 0, which claims no delivery.
+        # The inner watch counts a batch as delivered while we are still decrypting it. Return 0 meanwhile, so
+        # that the caller does not believe that it has seen those events.
         return 0 if self._is_decrypting else self._watch.read_revision
 
     def __aiter__(self) -> Self:

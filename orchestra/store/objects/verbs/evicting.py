@@ -1,10 +1,11 @@
 """Eviction: builds the `DeleteWrite` that deletes a pod if its PodDisruptionBudgets allow that.
 
 `ObjectStore.evict` (in `pods.py`) calls it. The healthy pods are counted in the store, because a budget's
-status may lag. The transaction that deletes the pod also writes each budget's status, as a "reservation" (a
-write of a key other than the pod's, which must not have changed since it was read). So if two evictions have
-counted the same pods, only one succeeds. A `ReservationSet` has such writes in `acquired`, and in
-`preconditions` the comparisons of keys that are only read.
+status may lag. The transaction that deletes the pod also writes each budget's status, and fails if a budget
+has changed since it was read. So if two evictions have counted the same pods, only one succeeds.
+
+A `ReservationSet` is what gets added to the pod's transaction: writes of other objects (`acquired`), and
+checks that objects are unchanged (`preconditions`).
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -85,8 +86,7 @@ class Evictor:
         # The arguments are the kind, the pod as it is to be stored (`request.obj`), the pod as it is stored
         # now, and the subresource, then options.
         request = DeleteWrite(POD, copy_of(pod), pod, "eviction", is_dry_run(options), write_options, options)
-        # Webhooks and admission policies have already reviewed the Eviction, so they need not see the
-        # deletion.
+        # Skip webhooks and admission policies if `ObjectStore.evict` has already run them on the Eviction.
         request.is_reviewed = not cause.is_delete
         if not pod.metadata.HasField("deletionTimestamp") and pod.status.phase not in FINISHED:
             budgets.mark_disrupted(request.obj, cause.reason, cause.message, self._clock.wall_ns())
@@ -173,8 +173,8 @@ async def custom_replicas(
 
     read: reads an object by kind, namespace and name, and returns None if it does not exist.
     """
-    # An ordered set of (the owner's resource, namespace, name). A `Resource` is a kind in one API version,
-    # here that of the owner reference. Its `stored` is the kind as which all its versions are stored.
+    # An ordered set of (the owner's resource, namespace, name). A `Resource` is one API version of a kind,
+    # here the version in the owner reference. `resource.stored` is the `Kind` itself.
     named: dict[tuple[Resource, str, str], None] = {}
     for pod in pods:
         for owner in pod.metadata.ownerReferences:

@@ -43,15 +43,14 @@ ERRORS: Final = {
     504: (4, "the backend has not answered in time"),
 }
 GRPC_ERRORS: Final = (502, 503, 504)
-# The name of the folder with the agent's sockets for held requests, and of the backup server that connects
-# there.
+# HAProxy passes the requests that are to be held to a `backup` server, which is a Unix socket of the agent.
+# This is the name of that server, and of the folder with those sockets.
 HELD = "held"
 # The name of the frontend, and of its socket, to which the agent hands released requests.
 RELEASED = "released"
-# A released request passes through HAProxy a second time. It needs no timeout here, because the backend of
-# its first pass is waiting for the response with its own timeout. The description makes these lines differ
-# from those of a rule that disables its timeout, so that the two backends get different keys and separate
-# spare backends (see MIN_SPARE_BACKENDS).
+# The configuration of a backend for released requests, which pass through HAProxy a second time. It needs no
+# timeout, because that of the first pass is still running. The `description` line only makes the text unique:
+# a rule that disables its timeout would otherwise get the same text, and share this backend.
 _RELEASED_RULES: Final = f"  timeout server {LONGEST_TIMEOUT_MS}\n  description released\n"
 _USUAL_PORTS: Final = {"http": 80, "https": 443}
 _HOST: Final = re.compile(r"[-\w.:\[\]]{1,300}", re.ASCII)
@@ -68,7 +67,7 @@ class BackendSpec(NamedTuple):
 
     @property
     def key(self) -> str:
-        """The name by which map entries refer to it. Frontends recognize a backend's key by the letter b."""
+        """The name by which map entries refer to it. The prefix "b" marks the entry's value as a backend."""
         return "b" + digest(*self)
 
 
@@ -135,9 +134,9 @@ def redirect_backend(rule: routes.Rule, front: routes.Front) -> BackendSpec:
     host = (
         _checked_host(redirect.host) if redirect.host else escape_word("%[req.fhdr(host),regsub(:[0-9]*$,)]")
     )
-    # Each candidate port for the Location header, with its condition. A node that cannot listen on a port may
-    # serve it on a substitute, such as 443 on 8443, and `moved_ports` maps the first to the second. A client
-    # that came by a substitute port is then sent to the substitute of `port`.
+    # The ports for the Location header, each with its HAProxy condition. `moved_ports` is {80: 8080, 443:
+    # 8443} on a node that has to listen on 8080 and 8443 instead of 80 and 443. A client that came to 8080 is
+    # then redirected to 8443, and any other client to 443.
     ports = [(port, "")]
     if port in front.moved_ports and not (redirect.host and (redirect.scheme or redirect.port)):
         ports.insert(
@@ -223,7 +222,8 @@ def _changeable_header(name: str) -> str:
 
 NOT_FOUND: Final = BackendSpec(section(["http-request deny deny_status 404"]))
 # A running HAProxy cannot get new backends, so each configuration has unused ones that new routes can take
-# without a reload. This is their minimum number for each common section body.
+# without a reload. This is their minimum number, by `BackendSpec.rules`: for plain forwarding, for gRPC, and
+# for released requests.
 MIN_SPARE_BACKENDS: Final = {"": 64, section(_grpc_errors(routes.Rule(grpc=True))): 8, _RELEASED_RULES: 16}
 
 

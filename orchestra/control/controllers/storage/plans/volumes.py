@@ -3,13 +3,13 @@
 These are pure functions, which the PersistentVolume controller (`storage.binder`) calls.
 
 A missing claim is not enough to erase a volume's data, because the store may have been restored from an older
-backup or from saved manifests. Data is erased only if the volume has a record of its claim's deletion, or is
-being deleted itself.
+backup or from saved manifests. Data is erased only if the volume is being deleted itself, or has the
+annotation CLAIM_DELETED, which the controller sets when it sees the claim being deleted.
 
-To erase a volume, the plan "marks it for erasure": it sets the annotation `ERASE` to the volume's uid. The
-volume's *holders* are the nodes that have its data or a copy of it, in its *home* folder below the agent's
-data directory. Each holder that has erased its files is added to the list of nodes in the annotation
-`ERASED_ON`. A volume *is provisioned* if Orchestra's built-in provisioner has created it.
+A volume *is provisioned* if Orchestra's built-in provisioner has created it. Its data is then in a folder on
+a node (`home_of`), and other nodes may have copies. `holders` returns the names of all these nodes. To have
+the data erased, the plan "marks the volume for erasure": it sets the annotation `ERASE` to the volume's uid.
+Each holder that has erased its files is added to the list of nodes in the annotation `ERASED_ON`.
 `VOLUME_PROTECTION` is the finalizer kubernetes.io/pv-protection.
 """
 
@@ -154,7 +154,10 @@ def _erase(volume: storage.PersistentVolume, nodes: Collection[str], now_ns: int
 
 
 def _unreserve(volume: storage.PersistentVolume) -> BinderStep:
-    """Frees a volume whose claim is bound to another volume. A claimRef that a user wrote keeps its name."""
+    """Frees a volume whose claim is bound to another volume.
+
+    Removes the claimRef if the controller has set it. If a user has set it, clears only its uid.
+    """
     changed = without_annotations(volume, BOUND_BY_CONTROLLER)
     changed.spec.claimRef.ClearField("uid")
     if BOUND_BY_CONTROLLER in volume.metadata.annotations:
