@@ -1,12 +1,12 @@
 """etcd's Lease service. A lease has a TTL, and the keys attached to it are deleted when it expires.
 
-A "member" is one server of the store's Raft group. `CALLER` holds the current request's caller. `right_to`
-returns the RBAC permission (`Attributes`) that a verb on a key needs. `right_to_overwrite` is the same, but
-requires cluster-admin for the keys of API objects and of the control plane. Revoking a lease needs that,
-because it deletes the lease's keys without admission.
+`CALLER` holds the current request's caller. `right_to` returns the RBAC permission (`Attributes`) that a verb
+on a key needs. `right_to_overwrite` is the same, but requires cluster-admin for keys under /registry/ (API
+objects) and /orchestra/ (internal data). Revoking a lease uses it, since that deletes keys without admission.
 
-The `Backend` is this server's member. Its `store` is its replica of the key-value store, whose `machine` (the
-Raft state machine) holds the keys and leases. The `HeaderFactory` builds etcd's response headers.
+Each API server is a "member" of the Raft group that replicates the key-value store. `Backend` is the
+interface to the local member. Its `store` is the local replica, whose `machine` (the Raft state machine)
+holds the keys and leases.
 """
 
 from collections.abc import Callable

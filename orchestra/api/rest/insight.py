@@ -56,8 +56,8 @@ def add_insight(routes: Routes, insight: Insight) -> None:
             try:
                 async with aclosing(insight.Overview(request)) as updates:
                     async for update in updates:
-                        # Each update is a serialized `OverviewUpdate`. Calls with the same queue name
-                        # ("encoding") take turns, so that they do not occupy all threads.
+                        # Each update is a serialized `OverviewUpdate`. Large ones wait for a thread in the
+                        # queue named "encoding", so that encoding does not occupy all threads.
                         is_large = len(update) > _LARGE_BYTES
                         await send(
                             [await compute_in_thread_if(is_large, partial(_update_line, update), "encoding")]

@@ -138,8 +138,8 @@ class WriteHandlers:
                 why = "Forbidden: may not be specified for non-apply patch"
                 raise invalid_options("PatchOptions", "force", why, "FieldValueForbidden")
             if len(await call.read_body()) > SMALL_BODY_BYTES:
-                # The store limits the number of fields and list items in a patch, but only to the highest
-                # limit of any kind. Check the patch against this kind's limit here.
+                # Each kind limits how many JSON values a patch may have. Check that here, because the store
+                # parses the patch with one general limit, which is higher for most kinds.
                 await call.decode_body(check_patch_json)
             patched = await self._objects.patch(
                 *object_key,
@@ -334,7 +334,8 @@ def parse_write_options(call: RestCall, options_kind: str) -> WriteOptions:
     parameters = tuple((each, call.query.text(each)) for each in _WEBHOOK_PARAMETERS if each in call.query)
     # The same as `call.resource`, but None if the route has no stored resource.
     resource = call.route.resource
-    # Terraform is not shown the annotations that Orchestra adds, so its updates must not remove them.
+    # Responses to Terraform omit Orchestra's own annotations, or it would plan to remove them. Its updates
+    # therefore lack them, so the store is told to keep them. For other clients, `hidden` is empty.
     hidden = hidden_annotations(call.request.header("user-agent"), resource.kind) if resource else ()
     return WriteOptions(
         manager=manager,

@@ -25,9 +25,9 @@ _SUBORDINATE_ID_MIN = 100_000
 _SUBORDINATE_ID_COUNT = 65_536
 # The text that is written to /proc/PID/uid_map must fit into one memory page.
 _RANGES_MAX: Final = 100
-# An agent keeps using a single user ID while it has pods or images from before its user got subordinate IDs.
-# These words are part of the message in which it says so. `orchestra up` searches the Node's conditions for
-# them.
+# Part of two messages of the agent: "the agent's pods (or images) are older than its subordinate ids". They
+# were created before its user got those IDs, and keep the agent from using them. `orchestra up` looks for the
+# message about images in the Node's conditions.
 PREDATE_IDS_MESSAGE: Final = "are older than its subordinate ids"
 
 

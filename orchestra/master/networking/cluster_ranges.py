@@ -60,8 +60,8 @@ class MasterNetwork:
     """
 
     def __init__(self, objects: ObjectStore, settings: MasterSettings, keys: MasterKeys) -> None:
-        # `guarded` returns a store that adds the given conditions to each write, such as that this master is
-        # the leader. None are given here, because any master may store the ranges.
+        # `guarded` returns a store for the master's own writes. Its argument lists preconditions for each
+        # write. There are none, because any master may store the ranges, whether it is the leader or not.
         self._objects = objects.guarded(())
         self._settings = settings
         self._keys = keys
@@ -207,8 +207,9 @@ class MasterNetwork:
 def _service_hosts(ranges: ClusterRanges) -> list[str]:
     """Returns the names and addresses by which pods call the Service `kubernetes`.
 
-    A node that cannot give pods their own IP addresses serves that Service at 127.BLOCK.X.Y. BLOCK is one of
-    LOOPBACK_BLOCKS, and X.Y are the last two bytes of the cluster IP, which is `ranges.api_address`.
+    A node that cannot give pods their own IP addresses serves that Service at 127.BLOCK.X.Y, where X.Y are
+    the last two bytes of the cluster IP (`ranges.api_address`). BLOCK may be any number in LOOPBACK_BLOCKS,
+    so the addresses for all of them are included.
     """
     parts = (KUBERNETES, "default", "svc", ranges.domain)
     (*_, high, low) = ranges.api_address.packed

@@ -29,8 +29,8 @@ Column = apiextensions.CustomResourceColumnDefinition
 # A column with a longer JSONPath stays empty. Columns after the first COLUMNS_MAX are omitted.
 PATH_CHARS_MAX: Final = 1024
 COLUMNS_MAX: Final = 256
-# The JSONPath searches of one row may together take _STEPS_PER_COLUMN steps per column, plus four per byte of
-# the object. A "step" is the visit of one value. The steps for the object's size are at most _STEPS_MAX.
+# These limit the JSONPath searches of one row, in steps (visits of one value). A row gets _STEPS_PER_COLUMN
+# for each column. It also gets four for each byte of the object, but at most _STEPS_MAX of those.
 _STEPS_PER_COLUMN: Final = 16
 _STEPS_MAX: Final = 50_000
 # Once a row's text exceeds the size of its object by this much, the remaining cells stay empty.
@@ -69,7 +69,7 @@ class Columns:
         served = copy_of(with_expanded_fields(obj) if self._needs_managed_fields else obj)
         if not self._needs_managed_fields:
             served.metadata.ClearField("managedFields")
-        # `served_json` converts the object to a dict, with the fields that Kubernetes' API server writes.
+        # `served_json` converts the protobuf message to a dict, in the JSON form that kube-apiserver returns.
         document = {"apiVersion": obj.apiVersion, "kind": obj.kind, **served_json(served)}
         size = obj.ByteSize()
         search = jsonpath.Search(_STEPS_PER_COLUMN * len(self._columns) + min(4 * size, _STEPS_MAX))

@@ -28,9 +28,10 @@ def wants_token(spec: core.PodSpec, account: core.ServiceAccount | None) -> bool
     """Whether admission should add the token volume to a new pod.
 
     The pod's automountServiceAccountToken decides, or else its account's. `account` is None if it does not
-    exist yet. Then only the default account gets the volume now. For any other, a REST request to create the
-    pod is rejected. A request through Orchestra's gRPC API may still create it, without the volume. The
-    pod's agent then requests a token later, and the account's setting at that time decides.
+    exist yet. In that case, a pod without the setting gets the volume only if its account is `default`.
+
+    Orchestra's gRPC API, unlike the REST API, can create a pod whose named account is missing. If such a pod
+    has no token volume, its agent requests a token later, and the account's setting at that time decides.
     """
     for each in (spec, account):
         if each is not None and each.HasField("automountServiceAccountToken"):

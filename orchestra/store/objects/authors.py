@@ -30,9 +30,9 @@ class Author:
     groups: tuple[str, ...] = (_AUTHENTICATED,)
     uid: str = ""
     extra: Mapping[str, Sequence[str]] | None = None
-    # Adds an annotation to the request's audit event. The arguments are the key, the value, and the kind of
-    # the object whose content the value contains (None if it contains no object's content). The annotation is
-    # dropped if the audit log does not record the content of objects of that kind.
+    # Adds an annotation to the request's audit event, given its key, its value and a kind. The kind is None
+    # unless the value may quote an object, such as a Secret. Then it is that object's kind, and the
+    # annotation is dropped unless the audit log also records the bodies of such objects.
     annotate: Callable[[str, str, Kind | None], None] = _discard_annotation
     # Returns the time until the caller's deadline, or None if the caller has no deadline.
     seconds_left: Callable[[], float | None] = lambda: None

@@ -1,7 +1,9 @@
 """The fallback: how Services work for pods that share the machine's network and have no IP of their own.
 
-It runs in the agent (the node's daemon, like the kubelet) on a node without a pod network. It also runs in an
-agent that is not root, whose pod network is hidden in a separate network namespace. Loopback addresses,
-served by the agent's userspace proxy, replace cluster IPs, and /etc/hosts replaces DNS. Start reading at
-`loader.py` and `services.py`. See docs/host-network.md.
+It gives each Service a loopback address, which a userspace proxy serves, and uses /etc/hosts in place of DNS.
+Start reading at `loader.py` and `services.py`. See docs/host-network.md.
+
+The agent (the node's daemon, like the kubelet) runs it on a node that cannot give pods their own IPs. An
+agent that is not root always runs it, because its cluster IPs work only inside a separate network namespace,
+which pods in the machine's network cannot reach.
 """

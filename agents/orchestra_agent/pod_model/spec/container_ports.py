@@ -18,9 +18,9 @@ _SPARE_PORTS_FROM = 20_000
 def listening_ports(pod: core.Pod, address: str) -> dict[str, list[HostPort]]:
     """Returns the ports on which each container listens, by container name. `address` is the pod's IP.
 
-    Normally that is the containerPort. But manifests written for pods that share the node's network must work
-    here too. In those, two containers can declare the same port, and a container can set its PORT variable to
-    its hostPort.
+    Normally that is the containerPort. But Orchestra can also run a pod in the node's network, where the node
+    assigns the listening ports, and the same manifest must work in both cases. So two containers may declare
+    the same containerPort, and a container may listen on its hostPort.
     """
     containers = (*pod.spec.containers, *pod.spec.initContainers)
     declared = {
@@ -37,7 +37,7 @@ def listening_ports(pod: core.Pod, address: str) -> dict[str, list[HostPort]]:
         for port in container.ports:
             protocol = port.protocol or "TCP"
             name = container.name
-            # The hostPort if the container's `env` sets this port's variable to it, else the containerPort.
+            # Use the hostPort if the manifest's `env` sets PORT or PORT_<NAME> to that number.
             number = port_if_set_in_env(container, port, port.hostPort) or port.containerPort
             if name not in runs_alone and owners.setdefault((protocol, number), name) != name:
                 number = next(spare)

@@ -1,11 +1,12 @@
 """Manages the folders in a provisioned PersistentVolume's directory on one node, the volume's *home*.
 
-`verbs.py` uses it for the commands with which the master moves, replicates, snapshots and restores a volume.
-The agent runs each command in a child process, the copier. A *task* is one such move or restore, whose
-commands the master may send again after a failure. Folders change roles only by renames, each followed by an
-fsync, so after a power cut each folder except `draft` and `trash` is complete or absent. In backticks, `copy`
-is the folder of that name. The cached hashes are those of each 64 KiB block of a folder's files, and let a
-transfer skip the blocks that the receiver already has.
+`verbs.py` uses it for the commands with which the control plane (the master) moves, replicates, snapshots and
+restores a volume. The node's agent runs each command in a child process, the copier. A *task* is one move or
+restore, whose commands the master may send again after a failure.
+
+The home contains the entries below. Folders change roles only by renames, each followed by an fsync, so after
+a power cut each folder except `draft` and `trash` is complete or absent. The hashes of each 64 KiB block of a
+folder's files are cached, and let a transfer skip the blocks that the receiver already has.
 
     data            the live data, which pods mount
     copy            the last complete copy that was received from another node

@@ -93,9 +93,9 @@ def new_client_context(tls: Tls) -> ssl.SSLContext:
     if tls.certificate or tls.key:
         load_certificate(context, tls)
         if tls.server_name:
-            # A master (a control-plane server) may run as several processes. No server selects this extra
-            # ALPN name, but a master that sees it passes the connection straight to the process that runs
-            # the controllers and serves the node agents.
+            # MACHINE_PROTOCOL is only a hint, and is never negotiated. A control plane server that runs as
+            # several processes looks for it in the ClientHello, and passes the connection straight to the
+            # process that runs the controllers and serves the node agents.
             context.set_alpn_protocols([ALPN, MACHINE_PROTOCOL])
     return context
 

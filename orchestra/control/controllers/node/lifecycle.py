@@ -3,9 +3,9 @@
 Unlike Kubernetes, it does not wait for missed heartbeats: a node is *lost* as soon as its agent's connection
 closes. `plans.lifecycle` decides, and the controller in `taint_eviction` deletes the pods.
 
-While many nodes are lost, they are *cut off*: their pods are removed from all EndpointSlices at once, without
-first writing each pod's status. A *disruption* is a period in which most nodes (partial) or all nodes (full)
-are lost. It slows eviction down.
+While at least `many_lost_nodes` nodes (16 by default) are lost, but not all, the lost nodes are *cut off*:
+their pods are removed from all EndpointSlices at once, without first writing each pod's status. A
+*disruption* is the loss of most nodes (partial) or of all nodes (full). It slows eviction down.
 """
 
 from functools import partial
@@ -160,8 +160,8 @@ class NodeLifecycleReconciler:
         node = self._nodes.get("", key)
         if node is None:
             return None
-        # For a lost node, `at_ns` is when it was lost. For an agent that is not connected yet or is shutting
-        # down, it is a deadline.
+        # `at_ns` is when the node was lost, or when its agent must have connected, or, during a shutdown,
+        # when its critical pods are evicted. Otherwise it is None.
         state, at_ns = self._health.agent_state(key, now_ns)
         lost = self._health.lost_count
         not_before_ns = self._health.evict_not_before_ns(key)
@@ -169,8 +169,8 @@ class NodeLifecycleReconciler:
             self.cut_off.discard(key)
         elif lost >= self._settings.many_lost_nodes or key in self.cut_off:
             self.cut_off.add(key, at_ns or 0)
-            # During a "wave", in which a large share of the nodes is lost, evictions wait for the losses to
-            # end.
+            # Losses are noticed one by one, so losing a fifth of all nodes (a "wave") may be the start of a
+            # disruption. Evictions then wait briefly, to see whether more nodes are lost.
             wave_ns = lifecycle.wave_ends_ns(len(self._nodes), lost, at_ns or 0, self.cut_off.last_loss_ns)
             not_before_ns = max(not_before_ns, wave_ns)
         observed = NodeObserved(
@@ -180,8 +180,8 @@ class NodeLifecycleReconciler:
             pods=self._pods.by_index(BY_NODE, key) if lifecycle.needs_pods(node, state) else (),
             eviction_grace_ns=self._settings.node_eviction_grace_ms * NS_PER_MS,
             disruption=self._health.disruption,
-            # A pod can be annotated as one that must never run twice at once. An agent kills such pods once
-            # it has reached no master for `lease_ns`, so they are evicted only after that.
+            # An annotation marks pods that must stop before a replacement starts, as in a StatefulSet. Their
+            # agent kills them after `lease_ns` without contact to the control plane. Eviction waits for that.
             lease_ns=self._context.lease_ns,
             lost_at_ns=at_ns or 0,
             awaited_until_ns=at_ns if state not in (AgentState.CONNECTED, AgentState.LOST) else None,
@@ -195,7 +195,8 @@ class NodeLifecycleReconciler:
     def _shutdown_deadlines(self, name: str) -> ShutdownDeadlines | None:
         """Returns the deadlines of a node that is shutting down, if another node can take its pods.
 
-        They say when its critical pods are evicted too, and when the machine will be down.
+        Ordinary pods are evicted at once. The first deadline is for evicting the pods with a system-critical
+        priority, and the second is when the machine will be down.
         """
         connection_state = self._liveness.state(name)
         if connection_state is None or connection_state.shutdown is None:

@@ -65,8 +65,8 @@ async def query_history(
         is_relevant = name in (about, ObjectName.from_ref(mark.application)) or (
             is_aggregate and namespace in ("", about.namespace)
         )
-        # A failover may explain the history of any subject, but the loss of a node is not shown for other
-        # nodes.
+        # Failovers are included for any subject, as they may explain its history. But a query about a node
+        # omits other nodes' failovers. `about.name` is empty for a change of the leading master.
         is_context = mark.type == pb.Mark.FAILOVER and (name.kind != kinds.NODE.kind or not about.name)
         is_allowed = (is_relevant or is_context) and await _may_see(
             mark, objects.kinds, permissions, namespace
@@ -77,7 +77,7 @@ async def query_history(
     kept = sorted(found, key=lambda mark: mark.type == pb.Mark.EVENT)[:MARKS_MAX]
     for mark in kept:
         await yield_if_due(for_response=True)
-        # If the changed object has been deleted since, the mark no longer shows its fields' values.
+        # A mark lists changed fields as `path: old → new`. For a deleted object, only the paths are kept.
         await lifetimes.drop_deleted_values(mark)
     response.marks.extend(sorted(kept, key=lambda mark: -mark.time))
     response.more_marks = len(found) - len(kept)

@@ -5,11 +5,11 @@ A host is one host name on a front (a listening port), with its rules in order o
 
 HAProxy routes by look-ups in one map, because a map can be changed without a reload. It searches the hosts
 level by level, from exact names to the shortest wildcard. At each level it looks up the string
-`HOST:FRONT.LEVEL/PATH?`, and the longest entry that is a prefix of that string wins. An entry's value, its
-target, is one of:
+`HOST:FRONT.LEVEL/PATH?`, and the longest entry that is a prefix of that string wins. The literal `?` marks
+the end of the request's path, so that an entry can match an exact path. An entry's value, its target, is:
 
     bHASH[:TEXT]      a backend, perhaps with the text of a fixed response; bHASH is the backend's `key`
-    /wHASH            a weighted choice: the entry that is a prefix of /wHASH:RANDOM has the backend
+    /wHASH            a weighted choice: a further look-up, of /wHASH:RANDOM_NUMBER, finds the backend
     /cCHAIN:HOSTHASH  a chain: the entry /cCHAIN:HOSTHASH:N. has the target of the chain's rule number N
 
 CHAIN is the level and a hash of the chain's conditions. HOSTHASH is a hash of `HOST:FRONT.LEVEL`.
@@ -56,7 +56,7 @@ ALL_NAMES: Final = 1000
 DEFINITIONS: Final = -1
 # A weighted choice picks a random number from 10000 to 19999, so that all numbers have the same length.
 WEIGHT_RANGE: Final = 10_000
-# The longest path that is matched against patterns. PCRE does not count all its steps, so a pattern's time
+# The longest path that is matched against patterns. Even with PCRE's limit on backtracking, a match's time
 # can grow with the square of a path's length. HAProxy aborts when one request blocks it for two seconds.
 _MATCHED_BYTES_MAX: Final = 4096
 # A valid host name, a wildcard, or the empty name.
@@ -123,8 +123,8 @@ def plan_host(host: routes.Host, front: routes.Front, rejected: Mapping[str, str
             plan.refused.setdefault(rule.source, str(why))
             rules.append(_error_rule(rule, rejected, plan))
     if any(each.is_widened for each in rules):
-        # `serving_order` returns the rules' indexes in a new order, in which a widened rule comes after the
-        # valid rules of other namespaces that it would hide entirely.
+        # A widened rule could take all requests from a valid rule of another Kubernetes namespace, as the
+        # invalid pattern `/(` would from the prefix `/`. `serving_order` moves it behind such rules.
         outlines = [
             _outline(original, compiled) for original, compiled in zip(host.rules, rules, strict=True)
         ]
@@ -179,7 +179,8 @@ def _resolve_targets(rules: list[_Rule]) -> tuple[dict[str, str], list[_Rule]]:
         if not rule.is_conditional:
             first_certain.setdefault(rule.key, number)
     direct: dict[str, str] = {}
-    # For each path key, the highest index at which a request can still reach one of its rules in the chain.
+    # For each path key, the index after which its rules are left out of the chain. No request reaches them
+    # there, because it stops at the first rule without conditions that matches its path.
     reached: dict[str, int] = {}
     for key in first:
         covering = [each for each in _covering_keys(key) if each in first]
@@ -220,7 +221,7 @@ def _error_rule(rule: routes.Rule, rejected: Mapping[str, str], plan: HostPlan) 
     backend = backends.unservable_backend(rule)
     plan.snippets.update(acls.values())
     plan.backends[backend.key] = backend
-    # The path key "/" makes the chain check this rule before every later rule, whatever that rule's path is.
+    # The path key "/" covers all paths, so no map entry of a later rule can bypass this rule.
     return _Rule("/", bool(acls), acls, backend.key, rule.path.type == routes.Match.PATTERN, is_widened)
 
 

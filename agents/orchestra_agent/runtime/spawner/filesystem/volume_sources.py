@@ -3,10 +3,10 @@
 Each source is cloned with open_tree(2), including the mounts below it. The resulting descriptor can be
 attached in any mount namespace.
 
-The spawner, the parent of all containers, has a mount namespace that is a copy of the node's. If the
-machine's mounts are private, that copy gets no later mounts and passes none back. So hostPath volumes are
-opened in the mount namespace of the agent (the node's kubelet). A pod's own volumes are in the spawner's, and
-are made shared mounts (MS_SHARED) if mounts are to propagate.
+The spawner, the parent process of all containers, runs in a copy of the node's mount namespace. If the node's
+mounts are MS_PRIVATE, new mounts do not propagate between the two namespaces. So hostPath volumes are opened
+in the mount namespace of the agent (the node's kubelet). A pod's own volumes, such as emptyDirs, are in the
+spawner's namespace, and are made MS_SHARED if a container asks for mountPropagation.
 
 Source: mount_namespaces(7), "Shared subtrees".
 """
@@ -88,8 +88,8 @@ def requested(config: ProcessConfig) -> list[MountSpec]:
         elif mount.is_bidirectional and mount.kind in _SHARED_IN_POD:
             # The spawner's directory in /proc, which `share_volumes` has recorded.
             mount.source_proc = config["spawner_proc"]
-        # `no_devices_in_volumes` is set if no cgroup restricts the container's devices. Only a volume in
-        # /dev, or one that is a single file, is meant to give the container devices.
+        # `no_devices_in_volumes` is set if no cgroup restricts the container's devices. nodev then blocks
+        # device files that a pod may have created. Volumes in /dev and single-file volumes are exempt.
         if config["no_devices_in_volumes"] and not device_rules.gives_devices(mount.source, mount.volume):
             mount.flags |= syscalls.MS_NODEV
         mounts.append(mount)
@@ -119,8 +119,9 @@ def _mount_namespace_of(process: str) -> Iterator[None]:
     _enter(*fds[:2])
     try:
         if any(each.root.startswith("mnt:[") for each in mountinfo.read()):
-            # snapd bind-mounts mount namespaces on files. The kernel refuses to attach such mounts in a newer
-            # namespace, so this continues in a copy of the namespace, which lacks them.
+            # snapd keeps mount namespaces alive by bind-mounting them on files. The kernel would refuse to
+            # attach such a mount in the container. `unshare` switches to a copy of the current namespace,
+            # from which the kernel omits those mounts.
             syscalls.unshare(syscalls.CLONE_NEWNS)
         yield
     finally:

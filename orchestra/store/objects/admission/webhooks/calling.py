@@ -38,7 +38,7 @@ CONCURRENT_CALLS_MAX: Final = 96
 _LARGE_REVIEW_BYTES: Final = 256 << 10
 # A call ends this long before the deadline of the write's author, who then learns which webhook was slow.
 _MARGIN_SECONDS: Final = 0.25
-# A JSON patch may have 10,000 operations. Each counts as four JSON values: its object, op, path and value.
+# A patch may always have this many JSON values: enough for 10,000 operations, which have four values each.
 _PATCH_VALUES: Final = 50_000
 
 
@@ -112,9 +112,9 @@ class WebhookCaller:
             # `fails_open` means the failurePolicy Ignore. But a timeout caused by the author's deadline is
             # not ignored, or an author could bypass the webhook by setting a short deadline.
             may_pass = hook.fails_open and not (is_cut_short and why is FailureCause.TIMEOUT)
-            # A node's write of a pod's status, or its request for a service account token, must pass in the
-            # namespace of any webhook's Service, or that webhook's pod could never become ready again.
-            # `snapshot` has the configurations that review this request, and caches their `WebhookIndex`.
+            # `is_needed` is true if a node writes a pod's status, or requests a service account token, in a
+            # namespace that contains some webhook's Service. Blocking that could keep the webhook's own pod
+            # from ever becoming ready. `memoized` returns a cached index of all configured webhooks.
             is_needed = attributes.snapshot.memoized(WebhookIndex).is_needed_by_webhook_pod(attributes)
             # Only the registration of a node has a time budget for webhooks. It ignores failures whatever the
             # failurePolicy, because the webhook's pod may be on that node, and unreachable until the node is
@@ -180,8 +180,7 @@ class WebhookCaller:
 
 def values_max(form: Resource) -> int:
     """Returns how many fields and list items an object may have after a patch."""
-    # `form.stored` is the kind as which the form's objects are stored, and its strategy has that kind's
-    # rules.
+    # A strategy has the rules that are specific to one kind, whatever its API version.
     return strategy_of(form.stored).values_max
 
 
