@@ -1,8 +1,8 @@
 """The interface between a master and its key-value store, with leader election and the list of masters.
 
 A master is a control plane server. The masters elect one of themselves as the leader, which runs the
-controllers during its "term": from the won election until another master may lead. If the masters form a Raft
-group, the leader is the master that leads that group.
+controllers. Its "term" is the time for which it is the leader. If the masters form a Raft group, the leader
+is the master that leads that group.
 
 `run.py` assembles a master on top of a `StoreBackend`. There are three implementations: `embedded_backend.py`
 (the masters form a Raft group), `etcd_backend.py` (an external etcd), and `processes/linked_backend.py`. The
@@ -88,8 +88,8 @@ class StoreBackend(Protocol):
     def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupItems | None = None) -> None:
         """Starts tasks that only the leader runs. The supervisor stops them when the term ends.
 
-        `recorder` records Kubernetes Events. `items` reads the pushed images and the data of
-        PersistentVolumes that scheduled backups include.
+        `recorder` records Kubernetes Events. Scheduled backups use `items` to read what is not in the store:
+        the images in the built-in registry, and the contents of PersistentVolumes.
         """
         ...
 

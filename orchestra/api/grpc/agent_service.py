@@ -5,8 +5,8 @@ the master that runs the controllers, serves sessions. It does so with its `Agen
 the state of all connected agents. Any other master, a follower, does one of these:
 
 - It redirects the agent to the leader. That is the normal case in a small cluster.
-- In a large cluster the agent asks it to *hold* the session: it keeps the agent's connection, which spares
-  the leader a connection, and relays the messages (see `agent_relay.py`).
+- It relays the session to the leader at the agent's request (see `agent_relay.py`). Such a session is *held*.
+  Agents ask for this in a large cluster, to spread the cost of their TLS connections over all masters.
 - It relays the session because the agent cannot reach the leader.
 
 A follower forwards calls of the other methods to the leader, impersonating the agent. Methods marked with
@@ -81,7 +81,7 @@ class AgentsService:
         self._session_relay = AgentRelay(self._forwarding)
         self._name = name
         self._leader = leader
-        # Wakes the calls that wait for a leader. A call is registered with it inside a `with` block.
+        # Watches for a change of the leader, as long as any call is inside `with self._watch`.
         self._watch = LeaderWatch(leader_changed, self._end_outdated_sessions)
         self._hub: AgentHub | None = None
         # The tasks of the streaming calls that must end when this master gains or loses the leadership.
@@ -133,9 +133,8 @@ class AgentsService:
         relayed_by = metadata.get(FORWARDED_BY, "")
         is_held = RELAY_VIA_FOLLOWER in metadata
         if is_held:
-            # The leader limits how many agents register at once, so this one may have to wait. Until the
-            # leader's Welcome message sets the final keep-alive, the agent's connection (`origin`) gets one
-            # with long timeouts.
+            # The leader limits how many agents register at once, so its first reply may take long. Give the
+            # agent's HTTP/2 connection (`origin()`) long ping timeouts until that reply sets the final ones.
             context.origin().keepalive = LARGE_CLUSTER_KEEPALIVE
         elif unreached_leader := await self._leader_to_relay_to(lost_address, context):
             log.info("relaying an agent that does not reach the leader", leader=lost_address)
@@ -162,7 +161,8 @@ class AgentsService:
                 f'this master does not lead: "{leader.name}" does', leader.address, retry_ms=0
             )
         elif relayed_by:
-            # A redirect would make the agent leave the follower that holds its session.
+            # A follower has relayed the session here, but this master is not the leader. Send no redirect:
+            # the agent would follow it, and drop its connection to that follower.
             raise Unavailable(f'this master does not lead: "{leader.name}" does', retry_after_ms=RETRY_MS)
         else:
             with self._watch:

@@ -163,8 +163,8 @@ class _Tokens:
         except NotSupported as error:
             raise NotFound(error.message) from None
         if call.target.path.startswith(KEY_SET_PATH):
-            # Each signing key belongs to one of the cluster's certificate authorities, and is retired with
-            # it.
+            # A signing key is created together with a cluster CA, and has that CA's id. Leave out the keys of
+            # retired CAs.
             valid = {
                 id_: key
                 for id_, key in keys.keyring.token_keys.items()

@@ -3,8 +3,8 @@
 `routes.py` registers it for every stored kind. The store delivers events in batches. A batch without events
 only reports the revision that the watch has reached, which may be sent as a bookmark. A revision is a
 resourceVersion as a number. All watchers of a change share one `ObjectEvent`, whose dictionary `forms` caches
-the encoded event, so that it is encoded once for each format. `call.resource` is the requested kind in the
-URL's API version, and its `stored` is that kind as the store has it.
+the encoded event, so that it is encoded once for each format. `call.resource` is the resource and API version
+in the URL. `call.resource.stored` is the `Kind` under which its objects are stored, whatever the version.
 """
 
 import asyncio
@@ -68,8 +68,8 @@ class WatchHandler:
         revision = parse_resource_version(query.text("resourceVersion"))
         if not initial:
             try:
-                # This raises Expired if the caller may not see the changes after this revision, because they
-                # date from before the namespace was created.
+                # This raises Expired if the revision is older than the namespace and the caller's permission
+                # is only for that namespace. The watch could reveal a deleted namespace of the same name.
                 await self._watches.check_start(call.resource.stored, call.target.namespace, revision)
             except Expired as error:
                 # As in Kubernetes, this is an ERROR event. After an HTTP error, clients would retry with the

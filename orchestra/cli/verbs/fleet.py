@@ -2,8 +2,8 @@
 
 A "fleet" is a set of machines ("hosts") on which Orchestra installs, upgrades and removes a cluster over SSH.
 Its "inventory" lists the hosts. Each host has the role "master" (control plane), "agent" (node), or both. A
-"release" is one build of Orchestra. The user's client configuration has contexts, like a kubeconfig, and a
-fleet has the name of the context for its cluster.
+"release" is one build of Orchestra. `fleet up` saves the hosts on the user's computer under the fleet's name,
+and writes a client context (as in a kubeconfig) with the same name. So `--context` also selects the fleet.
 """
 
 from orchestra.cli.command import Command

@@ -1,9 +1,10 @@
 """Maintains the Services through which clients reach the nodes' HTTP proxies.
 
-A front is a port at which clients call the proxies. A front Service has one port for each front that is
-passed to `apply()`. It has no selector: this module writes its EndpointSlices, whose endpoints are the nodes
-that serve these fronts. `ingress/fronts.py` maintains one such Service for all Ingresses, and
-`gateways/status_writer.py` one for each Gateway.
+The proxies route the traffic of Ingresses and Gateways. A *front* is one of their listening ports, such as
+443 for HTTPS. A front Service has one port for each front that is passed to `apply()`. It has no selector:
+this module writes its EndpointSlices, whose endpoints are the nodes that serve these fronts.
+`ingress/fronts.py` maintains one such Service for all Ingresses, and `gateways/status_writer.py` one for each
+Gateway.
 
 `Proxies` collects what the nodes report about their proxies. Its `front_status` has the nodes that serve a
 front, each with its addresses and the port number there. `OwnWrites` writes objects and remembers each write
@@ -215,8 +216,8 @@ def _desired_slices(
         ports_by_node = {node: ports for node, ports in ports_by_node.items() if len(ports) == most}
     slices: dict[str, discovery.EndpointSlice] = {}
     for (node_name, addresses), ports in sorted(ports_by_node.items()):
-        # The node's first address of each family. Loopback addresses are included: only the nodes of a local
-        # cluster (`orchestra up`) have them, and those share a machine.
+        # The node's first address of each family. Even a loopback address works as an endpoint: a node has
+        # one only in a local cluster (`orchestra up`), where all nodes run on the same machine.
         by_family = {f"IPv{ip.version}": str(ip) for ip in map(ip_address, reversed(addresses))}
         for family in service.spec.ipFamilies:
             if family not in by_family:

@@ -59,7 +59,7 @@ class InsightLeader:
     ) -> None:
         self._objects = objects
         self._sources = sources
-        # The hub serves the connections of the nodes' agents, and holds this master's informers.
+        # The `AgentHub`, the leader's server for the node agents (like kubelets). It also has the informers.
         self._hub = sources.hub
         self._history = history
         self._usage = usage
@@ -109,7 +109,7 @@ class InsightLeader:
         return await (await self._chain()).explain_url(url)
 
     async def _chain(self) -> "RouteChain":
-        """Creates the RouteChain, which explains one object of any kind, or a URL, to the current caller."""
+        """Returns a new RouteChain, which builds one explanation (of an object or a URL) for the caller."""
         # These modules are loaded on first use, in a thread so that the import does not block the event loop.
         module = await import_in_thread("orchestra.control.insight.why.route_chain")
         checks = await import_in_thread("orchestra.control.insight.route_checks.services")

@@ -23,7 +23,8 @@ class HelloResponder:
         """Returns the cluster as `member` knows it, or an empty response if a new master has no `member` yet.
 
         Raises: Unavailable while a master that has run before is opening its store. An empty response would
-        wrongly confirm that the caller has never been a member.
+        mean that this master is new. A caller that has lost its disk could then start as a founding member of
+        a cluster that already exists.
         """
         if self.member is not None:
             return _answer(self.member)
@@ -35,8 +36,8 @@ class HelloResponder:
 def _answer(member: Member) -> pb.HelloResponse:
     """Returns the response of a master whose store is open.
 
-    The leader answers with the committed configuration. A member stops permanently if the leader does not
-    list it, and an uncommitted removal may never take effect.
+    The leader reports only the committed list of members. A caller that is missing from the leader's list
+    shuts down permanently, which must not happen for a removal that may never be committed.
     """
     # The state of the Raft algorithm. `node` is this member's id, and `commit` its commit index.
     core = member.core

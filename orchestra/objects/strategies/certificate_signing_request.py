@@ -197,7 +197,8 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
             errors.at_least("spec.expirationSeconds", spec.expirationSeconds, _EXPIRATION_SECONDS_MIN)
         if not spec.usages:
             errors.required("spec.usages", 'such as "client auth"')
-        # The slice limits the number of errors. If it cuts the list, it has a duplicate or an unknown usage.
+        # Check only the first entries, to limit the number of errors. A longer list is still rejected: among
+        # len(_USAGES) + 1 entries, one must be a duplicate or unknown.
         for index, usage in enumerate(spec.usages[: len(_USAGES) + 1]):
             errors.one_of(f"spec.usages[{index}]", usage, _USAGES, optional=False)
             errors.unique(f"spec.usages[{index}]", usage, seen)

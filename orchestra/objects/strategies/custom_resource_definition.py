@@ -55,8 +55,8 @@ class CustomResourceDefinitionStrategy(Strategy[Definition]):
     update_requires_resource_version = True
     # A write of the status subresource changes no metadata.
     metadata_writable_via_status = ()
-    # A definition may contain more JSON values than an object of most other kinds: its schemas are stored as
-    # text, so each value costs little.
+    # The size limit of a definition, counted in JSON values. It is higher than for most kinds: as high as the
+    # parser's own limit for one document.
     values_max = DOCUMENT_VALUES_MAX
     columns = ("NAME", "CREATED AT")
     docs = DEFINITION_DOCS
@@ -84,8 +84,9 @@ class CustomResourceDefinitionStrategy(Strategy[Definition]):
 
     def prepare_delete(self, obj: Definition) -> None:
         metadata = obj.metadata
-        # Undo the increment that the generic deletion code has made, as Kubernetes does. A new generation
-        # would close the watches on the custom objects before they have reported those objects' deletion.
+        # Setting deletionTimestamp has incremented the generation. Undo that, to match Kubernetes. The server
+        # takes a new generation for a changed spec and closes the watches on the definition's custom objects,
+        # so their clients would miss the deletion of those objects.
         metadata.generation = max(metadata.generation - 1, 0)
         metadata.ClearField("deletionGracePeriodSeconds")
         # This finalizer keeps the definition until all of its custom objects are deleted.

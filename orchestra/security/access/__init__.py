@@ -1,10 +1,11 @@
-"""A master's access control: authentication, authorization, and the keys and credentials that they use.
+"""Access control of a master (a control plane server): authentication, authorization, keys and credentials.
 
-All ports of a master pass their calls through one `Gate`, which authenticates, limits, authorizes and audits
-them. Start with `filters/guard.py`. This package knows no gRPC service and no Raft: each server declares the
-permissions that its requests need. In this list, a module imports only those in the lines below it:
+Every call to a master passes through one `Gate`, which authenticates, throttles, authorizes and audits it.
+Start with `filters/guard.py`. Nothing here is specific to one API: each server that uses the Gate declares
+the permissions that its requests need. In this list, a module imports only those in the lines below it:
 
-    admission/, backup_keys.py   admission plugins that check the caller; the file with a backup's keys
+    admission/                   admission plugins that depend on the caller, such as NodeRestriction
+    backup_keys.py               saves and restores the keys without which a backup's Secrets are unreadable
     filters/                     the Gate, flow control and the audit log
     authn/                       authentication, and the stored credentials
     authz/, encryption/          authorization by roles; encryption of Secrets in the store

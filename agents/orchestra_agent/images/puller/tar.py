@@ -275,7 +275,7 @@ def _parse_header(block: bytes) -> TarEntry:
     if checksum_error and checksum_error != 256 * sum(byte >> 7 for byte in block):
         raise ValueError
     prefix, atime = _prefix_and_atime(magic, tail, trailer)
-    # As in Go, which writes most layers: these types have no contents, regardless of the size field.
+    # Links, devices, directories and FIFOs have no contents. Ignore their size field, as Go does.
     length = 0 if HARD_LINK <= kind <= FIFO else _parse_number(size)
     if length < 0:
         raise ValueError
@@ -298,7 +298,7 @@ def _parse_header(block: bytes) -> TarEntry:
 def _prefix_and_atime(magic: bytes, tail: bytes, trailer: bytes) -> tuple[bytes, int]:
     """Returns the path prefix and the access time in seconds. Each format stores them differently.
 
-    `tail` is the 155 bytes of the header that ustar uses for the prefix, and `trailer` is its last 4 bytes.
+    `tail` is the 155-byte field in which ustar stores the prefix. `trailer` is the header's last 4 bytes.
     """
     # The star format has the trailer "tar", and a shorter prefix that is followed by the access time.
     if magic.startswith(b"ustar\0"):

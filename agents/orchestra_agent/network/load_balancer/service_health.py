@@ -47,8 +47,8 @@ class HealthChecks:
         self._keys: dict[ProxyPort, ServiceKey] = {}
         self._changed = False
         self._responder = HealthResponder()
-        # The listening sockets. The node's address is "" until `sync` passes it to their method `move`. The
-        # random generator adds jitter to the retries for a port that cannot be bound.
+        # The listening sockets. They have no IP address ("") until `sync` sets the node's. The random
+        # generator adds jitter to the retries for a port that cannot be bound.
         self._listeners = NodePortListeners("", self._accept, self._report, random.Random())
 
     def set(self, key: ServiceKey, service: core.Service | None) -> None:

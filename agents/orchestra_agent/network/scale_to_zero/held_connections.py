@@ -1,9 +1,9 @@
 """Holds the TCP connections that a proxy has accepted for a Service that is scaled to zero.
 
 Such a Service is *asleep*, and *waking* it means asking the control plane to scale its workload up. Two
-proxies use this module: the one in the node daemon, which serves Services where nftables rules cannot, and
-the part of the HTTP ingress proxy that holds requests. Each has one `HeldConnections`, and one
-`ConnectionGate` for each port of a Service that can sleep.
+proxies use this module: the node daemon's userspace Service proxy (the fallback for its nftables rules), and
+the HTTP ingress proxy. Each has one `HeldConnections`, and one `ConnectionGate` for each port of a Service
+that can sleep.
 
 Nothing is read from a held connection, so its bytes wait in the kernel's buffer and at its client.
 """
@@ -121,7 +121,8 @@ class ConnectionGate:
     2. `is_shut`: there are endpoints, but they still refuse connections, because a pod without a readiness
        probe is ready before it listens. The gate probes them, and calls `opened` when one no longer refuses,
        or after `hold_s`. This state is skipped if no connection is held.
-    3. `holds`: the gate waits for the proxy to call `release`, once the proxy itself can reach the endpoints.
+    3. `holds`: the gate waits for the proxy to call `release`. The ingress proxy, for example, first has to
+       add the new endpoints to HAProxy.
     4. Open: connections bypass the gate.
 
     `waits_for_half_closed` means that a client which has closed its direction may still want a response.
@@ -209,6 +210,7 @@ class ConnectionGate:
     async def _open_when_listening(self) -> None:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self._held.hold_s):
+                # With no connection left to hold, the empty list of endpoints ends the probing.
                 await until_listening(lambda: self._endpoints if self.waiting else (), self._sources)
         self.is_shut = False
         self._probe_task = None

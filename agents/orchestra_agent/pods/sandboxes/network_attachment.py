@@ -104,11 +104,12 @@ class NetworkAttachment:
     async def choose_network(self) -> None:
         """On a rootless node, decides whether a new pod joins the pod network or shares the node's network.
 
-        A pod whose containers all run on the node's own files shares the node's network, so that it reaches
-        the machine's localhost. Such a container has no image, or a "pushed folder": an image from the
-        cluster's own registry that has only /app, and takes all other files from the node. The exceptions are
-        the node's ingress proxy, and pods that need their own network for Pod Security, sysctls or a
-        NetworkPolicy.
+        A pod shares the node's network, and so reaches the machine's localhost, if all its containers run
+        programs from the node's file system. That is true of a container without an image. It is also true if
+        the image is a "pushed folder": it supplies only /app, and all other files are the node's.
+
+        The exceptions are the node's ingress proxy, and pods that need their own network namespace for Pod
+        Security, sysctls or a NetworkPolicy.
         """
         spec = self._pod.spec
         images = self._context.images
@@ -157,8 +158,8 @@ class NetworkAttachment:
                 containers = (*spec.initContainers, *spec.containers)
                 # After a reboot the pod gets its previous ports again, unless it had its own network then.
                 previous_status = self._pod.status if not addresses_in(self._pod.status) else None
-                # Without a pod network, agents proxy Services on loopback addresses. This makes them stop
-                # listening on any port that a container needs by its exact number.
+                # The Service proxy of an agent on this machine may be listening on a port number that a
+                # container requires. Ask the proxy to close that port.
                 await free_fixed_ports(containers, context.node.address)
                 self.ports = self._reserved_ports = await reserve_ports(
                     containers, context.ports, context.node.address, previous_status
@@ -213,12 +214,12 @@ class NetworkAttachment:
         Raises: RuntimeFailure, OSError.
         """
         await self._links.connect(self._uid, self.addresses[0], self._open_namespace)
-        # With `was_selected`, this raises OSError if the agent has restarted and lacks the policies that had
-        # selected the pod.
+        # If a policy selected the pod before the agent restarted and none does now, the agent may have lost
+        # that policy. This then raises OSError until the control plane has sent the policies again.
         await self._policies.enforce(self._uid, was_selected=self._state.selected_by_policy)
         if self._publish_host_ports():
-            # A hostPort's rule also matches loopback addresses, so it would take away the clients of a local
-            # program that listens there on the same port. The scan exempts the addresses of those programs.
+            # A hostPort's nftables rule also matches 127.0.0.1, so it would divert the traffic of a program
+            # that listens there on the same port. `scan` finds such programs and exempts their addresses.
             await self._links.loopback.scan()
             await self._links.rules.sync()
             if self._links.rules.error:
@@ -238,9 +239,8 @@ class NetworkAttachment:
             os.close(namespace)
 
     async def wait_for_open_connections(self) -> None:
-        """Waits, for about a second at most, until the pod has begun to answer all its open connections."""
-        # In its own namespace all sockets belong to the pod. On the node's network only those on its ports
-        # do.
+        """Waits, for about a second at most, until the pod has sent data on each of its open connections."""
+        # In the pod's own namespace, check all sockets. On the node's network, check only the pod's ports.
         ports = (
             None
             if self.has_own_namespace
@@ -255,7 +255,11 @@ class NetworkAttachment:
             log.debug("cannot see a pod's connections", pod=self._pod.metadata.name, why=error)
 
     def api_addresses_for_pod(self, addresses: str) -> str:
-        """Translates the agent's comma-separated API server addresses into ones that the pod reaches."""
+        """Rewrites the agent's comma-separated API server addresses for use inside the pod.
+
+        A pod with its own namespace cannot reach the node's loopback or a Unix socket, so it gets the address
+        of the Service `kubernetes` in their place.
+        """
         has_namespace = self.has_own_namespace or (
             self._state.stage is Stage.OPENING and self.can_have_own_namespace
         )

@@ -1,8 +1,10 @@
-"""Lengthens the leases of a large cluster's nodes, whose agents need tens of seconds to reach a new leader.
+"""Lengthens node leases in a large cluster, so that they do not expire while the leader changes.
 
-An agent is the daemon on each node, like the kubelet. The leader is the elected control-plane process that
-runs the controllers. An agent runs pods that must never run twice, such as those of StatefulSets, only while
-it holds a *lease*, which the leader renews with each heartbeat. If an agent is no longer connected, a leader
+The leader is the elected control-plane process that runs the controllers. An agent is the daemon on each
+node, like the kubelet. Thousands of agents need tens of seconds to reconnect to a new leader.
+
+Two copies of a StatefulSet's pod, for example, must never run at once. An agent runs such pods only while it
+holds a *lease*, which the leader renews with each heartbeat. If an agent is no longer connected, a leader
 replaces such pods only when the lease has certainly expired, even if an earlier leader granted it.
 
 An *extension* is the time that is added to a lease's normal duration. So that a new leader knows how long to
@@ -29,10 +31,10 @@ KEY: Final = b"/orchestra/lease-extension"
 
 
 class LeaseExtension:
-    """Keeps the stored extension and `Liveness.lease_extension_ns` at or above that of every valid lease.
+    """Grants extensions, and tracks the longest one that any unexpired lease may have.
 
-    `liveness` is the controllers' view of which nodes are alive. They allow for its `lease_extension_ns` when
-    they wait for a lost node's lease to expire. `lease_ms` is a lease's duration without an extension.
+    The stored value and `liveness.lease_extension_ns` are never below that extension. The controllers use the
+    latter to compute when a lost node's lease has expired. `lease_ms` is a lease's normal duration.
     """
 
     def __init__(self, objects: ObjectStore, liveness: Liveness, lease_ms: int) -> None:
@@ -83,9 +85,9 @@ class LeaseExtension:
         return granted_ms
 
     async def _write(self, extension_ms: int) -> None:
-        # A write that reports an error may still be applied, so assume the lower value. The comparison keeps
-        # it from being applied after a later write.
+        # A write that reports an error may still be applied, so the store may end up with either value.
         self._stored_ms = min(self._stored_ms, extension_ms)
+        # Comparing the revision keeps a delayed write from overwriting a later one.
         unchanged = Compare(KEY, CompareTarget.MOD, CompareResult.EQUAL, self._revision)
         try:
             put = Put(KEY, b"%d" % extension_ms)

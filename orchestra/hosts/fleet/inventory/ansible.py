@@ -4,10 +4,10 @@ It supports the INI and the YAML format, with the folders group_vars and host_va
 with well-known names give hosts their roles: "master" (control plane) and "agent" (node). Only the variables
 in `_KEYS` are read. A host's `target` is the name or address to which ssh connects.
 
-A `TreeNode` here is a parsed YAML value with its line number, not a Kubernetes Node. Its `members` are the
-entries of a mapping, and its `text` is an unquoted scalar as it was written. `mapping_entries(node, what,
-known)` returns the members after checking that the node is a mapping, with only the `known` keys if these are
-given; `what` names it in errors. `locate_errors` adds the file and the line to the errors of its block.
+A `TreeNode` is a parsed YAML value with its line number. For a mapping, `members` has the TreeNode of each
+key. `mapping_entries(node, what, known)` returns the members after checking that the node is a mapping, with
+only the `known` keys if these are given; `what` names it in errors. `locate_errors` adds the file and the
+line to the errors of its block.
 """
 
 import graphlib
@@ -95,6 +95,7 @@ class AnsibleInventory:
         ).items():
             for key, value in mapping_entries(entries, part).items():
                 if part == "hosts":
+                    # `line_at` returns the line number of the key.
                     self._add_hosts(
                         key, name, mapping_entries(value, f'the host "{key}"'), entries.line_at((key,))
                     )
@@ -246,6 +247,8 @@ def _with_variables(host: InventoryHost, variables: _Variables) -> InventoryHost
             if re.search(r"\{[{%]|\$ANSIBLE_VAULT", str(node.value)):
                 raise InventoryError(node.line, "only Ansible reads templates and vaults: write the value")
             if name == "ansible_private_key_file":
+                # Turn the path into an ssh option. Clear `text`, the scalar's original spelling in the file,
+                # because `with_setting` would prefer it to `value`.
                 node = replace(node, value=shlex.join(["-i", text_of(node, name)]), text="")
             host = with_setting(host, _KEYS[name], node)
     return host
