@@ -36,7 +36,7 @@ class MasterHandler:
 
     def __init__(self, parts: AgentParts) -> None:
         self._parts = parts
-        # Decompresses the changes of Services, EndpointSlices and address ranges, which all agents get alike.
+        # Decompresses the updates that are the same for every agent: Services, EndpointSlices and pod CIDRs.
         self._shared = SharedUpdateDecoder()
 
     def register(self) -> wire.Register:
@@ -79,7 +79,7 @@ class MasterHandler:
             if order.object.HasField("node_resources"):
                 # `extended` has the extended resources that users or controllers set in the Node's status.
                 parts.allocatable.set_extended(order.object.node_resources.extended)
-                # The node measures the disk space of these folders, which belong to StorageClasses.
+                # StorageClasses name the folders in which volumes are created. The node reports their space.
                 parts.disks.set_folders(order.object.node_resources.folders)
         catching_up = await parts.updates.handle(orders)
         # `synced` marks the last batch of a session's initial snapshot.

@@ -22,8 +22,8 @@ from orchestra.pb.rest_v1_pb2 import ComponentCondition, ComponentStatus
 
 # Go's names for the values of `platform.machine()`.
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}
-# The components of a Kubernetes control plane, which clients expect. A master includes them all, so they are
-# all reported healthy while the master is in contact with the other masters.
+# The components of a Kubernetes control plane, which clients expect. One master (control plane server) does
+# the work of all three, so all are reported healthy while it is in contact with the other masters.
 _COMPONENTS: Final = ("controller-manager", "etcd-0", "scheduler")
 
 

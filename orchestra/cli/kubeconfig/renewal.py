@@ -8,8 +8,9 @@ kubeconfig` has written are touched. No failure here stops the calling command: 
 `Entries` are a kubeconfig's cluster, user and context of one name. A "master" is a control plane server. A
 "profile" is a private file with credentials, which the entries' credential plugin reads.
 
-The entries' `Origin` records what they were generated from: the address of a master on this machine
-(`local_master`) or a `context` in Orchestra's own configuration file, and any `masters` that the user named.
+The entries' `Origin` records how they got their credentials: from a master on this machine (`local_master`),
+or from a `context` in Orchestra's own configuration file. `Origin.masters` has the addresses that the user
+passed to `orchestra config kubeconfig --master`, if any.
 """
 
 import base64
@@ -163,16 +164,16 @@ async def _is_current(entries: Entries, client: "Client", masters: Sequence[str]
     """Whether the entries trust the CA of the client's cluster, and name a server that belongs to it."""
     profile = saved_profiles().get(_profile_path(entries))
     if (await client.whoami()).name == UNSECURED.name:
-        # Only a cluster without access control and TLS reports this user. Clients run a credential plugin
-        # only for a server with TLS, so a profile for such a cluster has `own_key`. That is the TLS key of a
-        # proxy on this machine, which forwards the client's requests to the masters.
+        # Only a cluster without access control and TLS reports this user. Entries for such a cluster either
+        # have no CA, or name a TLS proxy on this machine, because kubectl runs a credential plugin only over
+        # TLS. `own_key` is that proxy's private key, which only the profiles of such clusters have.
         is_trusted = bool(profile.own_key) if profile else "certificate-authority-data" not in entries.cluster
     else:
         is_trusted = _trusts_one_of(entries, await client.authorities())
     # `cluster_address` is an address that always leads to a working master, or "" if the cluster has none.
     servers = {*masters, (await client.version()).cluster_address}
-    # For a cluster of `orchestra up`, that is a load balancer on this machine. Its port changes if another
-    # program has taken it.
+    # With `orchestra up`, `cluster_address` is a load balancer on this machine, which moves to a new port if
+    # its old one is taken. The entries may then still name the old port.
     has_moved = not profile and is_loopback(_server(entries)) and _server(entries) not in servers
     return is_trusted and not (has_moved and entries.origin)
 

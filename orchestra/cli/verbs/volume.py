@@ -124,7 +124,8 @@ def _age(copy: Copy) -> str:
 
 
 def _copy_row(copy: Copy) -> list[str]:
-    # Data that was only set aside by renaming it, and not copied, has no checksum and no known size.
+    # The size and the checksum are computed while copying. A snapshot or replica lacks both if it was made by
+    # renaming the volume's folder, as a restore does with the data that it replaces.
     size = size_text(copy.size) if copy.checksum else "<unknown>"
     return [copy.name, copy.node, size, copy.checksum[:16] or "<none>", _age(copy)]
 
@@ -133,7 +134,7 @@ def _volume_row(volume: storage.PersistentVolume) -> list[str]:
     copies = read_copies(volume)
     spec = volume.spec
     status = volume.status.phase + (f", not copied: {copies.problem}" if copies.problem else "")
-    # This annotation says why the volume does not switch to its replica, or would not if its node were lost.
+    # A failover is the switch to the replica when the volume's node is lost. This says what prevents one.
     if reason := volume.metadata.annotations.get(NO_FAILOVER):
         status += f", no failover: {reason}"
     if copies.chores:

@@ -89,8 +89,8 @@ async def scheduling_hint(session: Session, obj: ApiObject) -> list[str]:
         from orchestra.control.why.query import explain_scheduling
 
         try:
-            # `files` is for objects that come from manifests, and this one is from the cluster. With
-            # `may_write`, the simulation would send dry-run creates to see what admission does to new pods.
+            # `files` would have the file names of objects that were read from manifests. `may_write` would
+            # allow dry-run requests to create pods, which show how admission changes them.
             (result,) = await explain_scheduling(
                 ClusterReader(session, limit=_LISTED_MAX), [obj], files={}, may_write=False
             )

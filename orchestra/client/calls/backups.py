@@ -3,7 +3,8 @@
 The images are those that users have pushed to the registry built into the masters (API servers). The API
 objects of a backup come from `Client.snapshot`, which is unrelated to the snapshots of volumes here. An
 `Endpoint` is the gRPC channel to one master, which counts its open calls with `call_began` and `call_ended`.
-`Connection.endpoint` picks one, and takes the retry state of a new call, which `attempts()` creates.
+`Connection.endpoint` returns the one in use, or connects to a master within the time that `attempts()`
+allows.
 """
 
 import asyncio
@@ -59,11 +60,12 @@ class BackupCalls:
     async def put_volume(self, volume: str, snapshot: str, chunks: AsyncIterator[bytes]) -> None:
         """Uploads a volume's contents from a backup into a snapshot, from which the volume can be restored.
 
-        A snapshot is a folder on a node that holds a volume's data of one moment.
+        A snapshot is a folder on a node with a copy of a volume's data. The caller must first add the new
+        snapshot's name to the list of snapshots in the PersistentVolume's annotation.
 
-        volume: the name of the PersistentVolume. Its annotation that lists its snapshots must already have an
-        empty one with the name `snapshot`.
-        chunks: the data of the volume's item, as `backup_items` has yielded it.
+        volume: the name of the PersistentVolume.
+        snapshot: the name of the new snapshot.
+        chunks: the volume's contents, as `backup_items` has yielded them.
         """
         endpoint = await self._connection.endpoint(self._connection.attempts())
         call = _backups(endpoint).PutVolume()

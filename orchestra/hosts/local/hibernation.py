@@ -88,7 +88,7 @@ async def hibernate_when_idle(
 
 def _route_files(cluster: ResumableCluster) -> list[Path]:
     """Returns the files in which the agents store their routes. Each exists only while there are routes."""
-    # An agent's data directory has the agent's name, and "kept" is its folder for state from the masters.
+    # Each agent's data directory is `data_dir/NAME`. The agent creates this file in it (`local_store.py`).
     return [cluster.data_dir / name / "kept" / "proxy" for name in cluster.agents]
 
 

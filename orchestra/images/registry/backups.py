@@ -1,10 +1,12 @@
 """Copies the built-in registry's files between a backup and the data directory of a stopped master.
 
-The `orchestra snapshot` commands use this. A piece is a blob or a manifest of a container image. A backup
-consists of a snapshot of the cluster's key-value store, and an archive (the annex) with the pieces' contents.
-The store has a record with a digest for each piece and each tag, under a key that begins with PREFIX. An item
-is one file in the annex. A piece's item is named BACKUP_ITEM_PREFIX plus its digest. FOLDER is the name of
-the registry's folder in the data directory of a master (a control plane server).
+The `orchestra snapshot` commands use this. A master is a control plane server, and the registry's files are
+in the subfolder FOLDER of its data directory. Each file is a "piece": a blob or manifest of a container
+image.
+
+A backup has two parts. The first is a snapshot of the cluster's key-value store, whose keys under PREFIX hold
+the digest of each piece and of each image tag. The second is the "annex", a ZIP archive whose files are
+called "items". Each piece is saved there as an item with the name BACKUP_ITEM_PREFIX plus its digest.
 """
 
 from collections.abc import Iterator

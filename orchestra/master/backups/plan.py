@@ -57,7 +57,7 @@ def due_time(schedule: Schedule, last: int, now: int) -> int | None:
         # The first backup is due at once, so that a wrong setting fails while the operator is still watching.
         return 0
     if last > now + SKEW_SECONDS:
-        # A clock that was years ahead must not stop backups for years.
+        # `last` is in the future, so a clock was wrong. Back up now, since waiting for it could take years.
         return now - SKEW_SECONDS
     # This is the last scheduled time after `last` and up to `now`, or None.
     return schedule.latest(last, now)

@@ -2,8 +2,6 @@
 
 A StatefulSet runs numbered pods that keep their names and their volumes. The base class in `strategy.py`
 documents each attribute and hook of a strategy.
-
-`errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
 """
 
 from collections.abc import Iterator, Sequence
@@ -138,6 +136,8 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
     def validate_update(self, errors: FieldErrors, new: apps.StatefulSet, old: apps.StatefulSet) -> None:
         from orchestra.objects.codec import to_json
 
+        # Kubernetes reports these errors at the path "spec". `with_kubernetes_path` gives REST clients that
+        # path instead of our more exact one.
         for field in ("selector", "serviceName", "podManagementPolicy"):
             if getattr(new.spec, field) != getattr(old.spec, field):
                 errors.with_kubernetes_path(f"spec.{field}", "spec").forbidden(

@@ -26,8 +26,8 @@ class Version(NamedTuple):
 
     # How often the volume's data was replaced, or moved to another node.
     generation: int
-    # Rises with each `advance`, and is not reset by a new generation. A controller calls `advance` whenever
-    # it rewrites the volume's record of its snapshots and of its replica (its data on another node).
+    # Rises with each call of `advance`, such as when a snapshot of the volume is added or removed. A new
+    # generation does not reset it.
     serial: int
     # The capacity in bytes. A volume never shrinks, so a larger size is newer.
     size: int

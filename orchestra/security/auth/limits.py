@@ -15,8 +15,8 @@ from orchestra.security.auth.model import SERVICE_ACCOUNT_PREFIX, User
 
 # A burst may have as many requests as the rate allows in this time.
 BURST_SECONDS: Final = 2
-# The lowest limit, both on the request rate and on streams, for a node's agent. It makes a call for each log
-# stream, exec and token of its pods.
+# A node's agent (like the kubelet) may always make this many requests per second and open this many streams,
+# even if the configured limits are lower. It makes a call for each log stream, exec and token of its pods.
 _NODE_LIMIT_MIN: Final = 4096
 # The shared budget of a namespace's ServiceAccounts is this many times the limit of one caller. Without it,
 # a user with the role `edit` could avoid the limits by creating more ServiceAccounts.

@@ -5,10 +5,10 @@ object to a client without decoding it, `with_revision` inserts the revision int
 (Appending a second `metadata` field would be simpler, and protobuf merges the two. But some clients, such as
 protobuf.js, keep only the last one and lose the name.)
 
-In stored and decoded objects, metadata.managedFields is "packed": compressed into a single entry that ends
-with the byte MARK (see `orchestra.objects.ownership.packing`). The bytes sent to clients have the managed
-fields expanded to Kubernetes' form. `expanded` does that to encoded metadata, and the re-exported function
-`with_expanded_fields` to a decoded object.
+In stored and decoded objects, metadata.managedFields is "packed": compressed to save space (see
+`orchestra.objects.ownership.packing`). Encoded metadata is packed if its last byte is MARK. Clients must get
+Kubernetes' uncompressed form: `expanded` converts encoded metadata to it, and the re-exported function
+`with_expanded_fields` converts a decoded object.
 
 Of a `Kind`, `message` is the protobuf class, and `prefix` is the beginning of its objects' store keys.
 """
@@ -62,8 +62,7 @@ def with_revision(kind: Kind, key: bytes, value: bytes, revision: int, *, packed
 
     The managed fields are expanded to Kubernetes' form, unless `packed` is true.
 
-    Raises: UnreadableObject if the bytes do not begin with metadata, so that Orchestra cannot have written
-    them.
+    Raises: UnreadableObject if the bytes do not begin with the field `metadata`, as every stored object does.
     """
     digits = b"%d" % revision
     field = _FIELD_HEADS[len(digits)] + digits

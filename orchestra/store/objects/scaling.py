@@ -2,8 +2,8 @@
 
 Built-in kinds have `spec.replicas`. A custom object keeps its replicas at paths that its
 CustomResourceDefinition declares for each version. For a custom object, the parameter `form` is therefore
-that version (an `orchestra.objects.custom.CustomVersion`). `form.scale` has the paths, and is printed as its
-specReplicasPath. Built-in kinds ignore `form`.
+that version (an `orchestra.objects.custom.CustomVersion`). `form.scale` reads and writes the values at those
+paths, and `str(form.scale)` is the specReplicasPath, such as ".spec.replicas". Built-in kinds ignore `form`.
 """
 
 from typing import Any, Final
@@ -89,10 +89,9 @@ def with_scale(old: Any, scale: autoscaling.Scale, current_replicas: int | None,
     if kind.is_built_in:
         obj.spec.replicas = scale.spec.replicas
         if waking_replicas(obj):
-            # Orchestra had scaled this idle workload to zero, and the user now asks for zero explicitly. The
-            # annotation ASLEEP has the replicas with which the next connection to one of its Services would
-            # start it again. `waking_replicas` returns that number while `spec.replicas` is 0. The value
-            # STAYS_DOWN makes the update remove the annotation.
+            # The user asks for 0 replicas of a workload that Orchestra had scaled to zero for being idle.
+            # Such a workload has the annotation ASLEEP, which makes the next connection scale it up again.
+            # That must no longer happen, so set the special value that makes the update remove ASLEEP.
             obj.metadata.annotations[ASLEEP] = STAYS_DOWN
         return obj
     if scale.spec.replicas == _UNSET_REPLICAS:

@@ -52,7 +52,7 @@ class SleepingRoutes:
         counters: Callable[[], Awaitable[RequestCounters | None]],
         changed: Callable[[], None],
     ) -> None:
-        # Limits the number of held connections, and keeps calling `_wake` for their Services.
+        # Limits how many connections wait for a sleeping Service, and calls `_wake` repeatedly while any do.
         self.held_connections = HeldConnections(self._wake)
         self.holder = RequestHolder(folder, self.held_connections, changed)
         self._waker = waker
@@ -81,7 +81,7 @@ class SleepingRoutes:
         if self._is_any_awake() and (self._reader is None or self._reader.done()):
             self._reader = asyncio.create_task(self._read_while_awake())
         asleep = {"/".join(key) for key in sleepable.values() if catalog.is_asleep(key)}
-        # This leaves out the endpoints of pods that do not listen on their port yet.
+        # `prepare` hides a waking Service's endpoints from HAProxy until a new pod accepts connections.
         return self.holder.prepare(desired, _with_service_names(sleepable), asleep)
 
     def close(self) -> None:

@@ -92,7 +92,7 @@ class RemoteObject:
 
 
 class AggregatedApiClient:
-    """Offers the methods that controllers need, modelled on `ObjectStore`, their API for all other objects.
+    """Reads and writes aggregated objects. Its methods mirror `ObjectStore`, which serves all other objects.
 
     Every method raises only ApiError.
     """

@@ -185,8 +185,8 @@ class EtcdConnection:
                 # Try every member once without a pause, and then back off.
                 wait_seconds = 0.0 if tried < len(self._endpoints) else backoff.next_ms() / 1000
                 too_late = loop.time() + wait_seconds >= deadline
-                # `error.sent` is false if etcd has certainly not processed the request, as when the last
-                # attempt times out before it connects. An earlier error explains more than that timeout.
+                # `failure` is the error to raise. If this attempt timed out before etcd got the request, keep
+                # the previous attempt's error, which says more about the cause.
                 if failure is None or error.sent or error.code is not Code.DEADLINE_EXCEEDED:
                     failure = store_error(error, endpoint.address, request)
                 # If the login failed, the request itself was never sent.

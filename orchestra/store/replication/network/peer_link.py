@@ -139,8 +139,8 @@ class PeerLink:
         self._last_logged_reason = ""
         # The address and the TLS settings of the last stream that the peer accepted.
         self._endpoint: tuple[str, Tls | None] | None = None
-        # While the event loop is too late to send Raft's heartbeats, this tells the peer that this member is
-        # alive, which prevents an election. It is created when first needed, because it starts a thread.
+        # A thread that tells the peer that this member is alive while the event loop is too overloaded to
+        # send Raft heartbeats. That prevents a needless election. It is started when first needed.
         self._busy_notifier: BusyNotifier | None = None
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"peer/{peer:x}")
 
@@ -168,8 +168,8 @@ class PeerLink:
     def report_on_time(self, term: int) -> None:
         """Tells the BusyNotifier that the event loop is running without delay.
 
-        `term` is the Raft term in which the peer expects heartbeats or their responses from this member, or 0
-        if it expects none.
+        `term` is the current Raft term if either this member or the peer is the leader. Otherwise it is 0,
+        and the notifier sends nothing, because two followers exchange no heartbeats.
         """
         if self._busy_notifier is None and term:
             self._busy_notifier = BusyNotifier(lambda: self._endpoint if self._open else None, self._metadata)

@@ -5,8 +5,9 @@ is stored in the resource limit RLIMIT_LOCKS, which the kernel ignores since Lin
 pass on, and which any process may lower. So the processes that a dead spawner (the parent of all containers)
 has left can be distinguished from everything else on the machine.
 
-The hard limit holds the "node mark", which is the node tag reduced to fit, and the soft limit holds the
-counter. A "mark" is both limits in one number: as much of a tag as can be read back from a process.
+The soft limit holds the counter. The node tag may be too large for a limit, so the hard limit holds a smaller
+number that is derived from it, the "node mark". A tag thus cannot be read back from a process. Processes are
+compared by their "mark" instead, which is `node_mark << COUNTER_BITS | counter`.
 
 Source: getrlimit(2), RLIMIT_LOCKS; the kernel's asm/resource.h, RLIM_INFINITY.
 """
@@ -73,11 +74,12 @@ def mark_spawner(node_tag: int) -> None:
 
 
 def tag_as_relay(is_relay: bool) -> None:
-    """Sets the soft limit to 0, which identifies an agent. An agent's child passes False to undo that.
+    """Makes an API server on this machine require credentials from this process, or undoes that.
 
-    A master lets local processes of root and of its own Unix user in without credentials. But an agent relays
-    connections for others: port-forward, node ports, probes. So a master denies that trust to every process
-    whose soft RLIMIT_LOCKS has been lowered.
+    The API server needs no credentials from a local process of root or of its own Unix user, unless that
+    process's soft RLIMIT_LOCKS has been lowered. The node's daemon passes True, which sets that limit to 0,
+    because it relays other programs' connections (as for port-forward), and they must not get this access.
+    Its child process that joins the node to the cluster inherits the 0, and passes False to regain access.
     """
     hard = resource.getrlimit(RLIMIT_LOCKS)[1]
     resource.setrlimit(RLIMIT_LOCKS, (0 if is_relay else hard, hard))
