@@ -9,9 +9,9 @@ authorization and audit. A right is an action for which the caller must be autho
 without credentials; the opposite is a secure cluster, in which `gate.keys.is_secure` is true. The dashboard
 is Orchestra's web UI.
 
-A `RestCall` is a request as its handler sees it. It has the attribute `route` only once a route, which holds
-a resource's handlers by verb, has been found for it. Its `resource` is the requested group, version and
-plural, and `resource.stored` is the kind under which the store keeps these objects.
+A `RestCall` is a request as its handler sees it. A route holds the handlers of one resource, by verb.
+`call.route` is set when the request's route is found; until then the attribute does not exist.
+`call.resource` describes the requested resource, and its `stored` is the kind of its objects in the store.
 """
 
 import asyncio
@@ -111,8 +111,8 @@ class RestApi:
                 call.close()
         if call is not None:
             self._count_request(call, 200 if reply is None else reply.status)
-            # If the request has warnings, the context has them as its trailing metadata. `flow_headers` name
-            # the request's FlowSchema and priority level. `extra_headers` returns both.
+            # `extra_headers` returns the request's warnings, which the context keeps as gRPC trailing
+            # metadata, and the `flow_headers`, which name the request's FlowSchema and priority level.
             if reply is not None and (call.flow_headers or context.trailing_metadata()):
                 return reply._replace(headers=(*reply.headers, *call.extra_headers()))
         return reply
@@ -177,8 +177,8 @@ class RestApi:
                 if gate is not None:
                     _classify(gate, call, await context.public_user(gate), _right_from_url(target))
                 return await handler(call)
-        # An open cluster does not verify a token that arrives without TLS, so any web page could make one up.
-        # Such a request is treated as one without credentials.
+        # An open cluster does not verify credentials that arrive without TLS, so they count as absent here.
+        # Otherwise a web page could send a made-up token to bypass the check that rejects browsers' requests.
         if gate is not None and not (
             context.has_credentials and (gate.keys.is_secure or call.request.origin.has_tls)
         ):
@@ -305,9 +305,10 @@ def _deprecation_warning(call: RestCall) -> str:
 async def _check_unauthenticated(gate: Gate, request: HttpRequest, token: str) -> None:
     """Rejects a request without credentials, unless the cluster is open.
 
-    Requests from the master's own machine are not exempt: any local program that fetches URLs for others
-    would then pass on the administrator's rights. An open cluster accepts a browser's request only with the
-    token of a dashboard session.
+    That includes requests from the master's own machine. If those were trusted as the administrator's, anyone
+    who can make a local program fetch a URL would have full access (server-side request forgery).
+
+    An open cluster accepts a browser's request only with the token of a dashboard session.
     """
     if gate.keys.is_secure:
         error = Unauthorized(_NO_CREDENTIALS)

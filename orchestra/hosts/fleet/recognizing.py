@@ -15,12 +15,12 @@ from orchestra.hosts.services.layout import AGENT, DATA_DIRS, MASTER
 
 
 def find_moved_hosts(saved_names: Sequence[str], installed_names: Sequence[str]) -> dict[int, int]:
-    """Finds hosts that have moved. Maps the index at which each now answers to the index that it had.
+    """Finds the hosts that are now reached at another SSH target. Returns {new index: old index}.
 
     Both lists have an entry for each SSH target. `saved_names` are the node names in the saved list.
     `installed_names` are the names found at the targets, or "" if there is none or the target does not
-    answer. A host that still answers at its own target has not moved, even if another target has its name
-    too.
+    answer. For example, ["a", "b"] and ["", "a"] give {1: 0}: host "a" has moved from target 0 to target 1.
+    A host that is still found at its saved target has not moved, even if another target has its name too.
     """
     vacated = {
         name: index for index, name in enumerate(saved_names) if name and installed_names[index] != name

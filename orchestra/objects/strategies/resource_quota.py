@@ -5,8 +5,8 @@ A ResourceQuota limits the total resource usage and the number of objects in a n
 
 `errors` collects the violations. Its checks `one_of` and `check` also return whether the value is valid, and
 `quantity` returns the parsed value, or None if it is invalid. `errors.with_kubernetes_*` returns a view of
-`errors` whose violations also carry the field path or reason that Kubernetes would report. REST clients get
-that one, while Orchestra's command line shows our own.
+`errors` that adds to each violation the field path or reason that Kubernetes would report. REST clients get
+Kubernetes' path and reason, while Orchestra's command line shows those of the check itself.
 """
 
 from collections.abc import Iterable, Sequence

@@ -1,9 +1,9 @@
 """Keeps the members of NetworkPolicy address groups current, and sends their changes to the nodes.
 
-A *group* is the set of IP addresses that a peer's selectors match (see `compiling`). The addresses belong to
-*endpoints*: pods, and each node's ingress proxy and DNS server. A node *has* a group while it enforces a
-policy that refers to the group. `node_needs` decides that, and is the only user of this module. It runs on
-the control plane server that runs the controllers.
+A *group* is the set of IP addresses that the selectors in one `from` or `to` entry of a rule match. The
+addresses belong to *endpoints*: pods, and each node's ingress proxy and DNS server. A node *has* a group
+while it enforces a policy that refers to the group. The only caller, `node_needs.py`, decides which nodes
+have which groups. Both modules run in the control plane, not on the nodes.
 
 In a `GroupDefinition`, `scope.pods` is the pod selector, and `scope.namespaces` is a namespace's name or a
 namespace selector. A `LabelIndex` finds the objects that a selector may match, and a `SelectorIndex` finds
@@ -69,9 +69,9 @@ class _Group:
 
     def members_at(self, address: str, endpoint: TrafficEndpoint) -> list[bytes]:
         """Returns the serialized members for one address of an endpoint that the group selects."""
-        # If the policy uses named ports, `names` has them as (protocol, port name), and a member is an
-        # address with a port number. If the group stands for a rule's ipBlocks, `spans` then limits the
-        # members to those: it has sorted (first, last) ranges of addresses, as integers.
+        # For an egress rule with named ports, `names` has them as (protocol, port name). Each member is then
+        # an address with the number that the endpoint gives to one of these ports. If `spans` is not empty,
+        # the address must also lie in the rule's ipBlocks, which it has as sorted (first, last) integers.
         names = self.definition.names
         spans = self.definition.spans
         if not names:
@@ -104,8 +104,8 @@ class GroupTracker:
         self._claimants: dict[str, dict[Hashable, TrafficEndpoint]] = {}
         # The labels of each namespace.
         self._namespaces: dict[str, Mapping[str, str]] = {}
-        # The indexes take a namespace with each entry. A Namespace is in none, so this index and
-        # `_by_namespace_selector` always get ALL_NAMESPACES.
+        # The indexes file each entry under a namespace. Namespace objects are cluster-scoped, so this index
+        # and `_by_namespace_selector` file all their entries under ALL_NAMESPACES.
         self._namespaces_by_labels = LabelIndex[str]()
         self._groups: dict[str, _Group] = {}
         # Each group is in this index once for each of its `namespaces`.

@@ -175,7 +175,8 @@ class KvStateMachine:
         kvs: Iterable[KeyValue]
         is_past = 0 < revision < current_revision
         if is_past:
-            # The writes so far of a running transaction must be undone too.
+            # A read at an older revision starts from the current keys, and looks up in `_revision_index` what
+            # has changed since. So the index also needs the running transaction's writes.
             self._flush_events()
         if not range_end:
             found = self._current.get(key)
@@ -392,7 +393,7 @@ class KvStateMachine:
         Each iteration frees a little, so that the caller can yield to the event loop in between.
         """
         while len(self.history):
-            # The revision of the event at this position in the history, or the newest if there are fewer.
+            # Drop the oldest _DISMANTLE_EVENTS events or so: `revision_of` takes an index into the history.
             revision = self.history.revision_of(_DISMANTLE_EVENTS)
             self._revision_index.drop(self.history.after(self.compact_revision, revision), revision)
             self.compact_revision = revision

@@ -3,8 +3,8 @@
 This corresponds to the kubelet's eviction manager, and also provides the node's pressure conditions. The node
 agent runs one `EvictionManager`. `node/pressure.py` measures the node and ranks the pods. A `Shortage` is an
 eviction signal, such as available memory, that is below its threshold in `settings.eviction`. A worker is the
-task that runs one pod, and the registry has all workers. A container's `run` is the number of its current
-start.
+task that runs one pod, and the registry has all workers. A container's `state.run` counts its starts: it is 1
+after the first start, and each restart adds 1.
 """
 
 from __future__ import annotations
@@ -34,7 +34,8 @@ if TYPE_CHECKING:
 log = get_logger("agent.pressure")
 
 # Measuring the disk usage of pods is slow. It is done at this interval, or at `pressure_interval_seconds` of
-# the settings if that is shorter. But the interval is at least this factor times the last measurement's time.
+# the settings if that is shorter. The interval is never less than the last measurement's duration times
+# _DISK_CHECK_PAUSE_FACTOR.
 _DISK_CHECK_INTERVAL_S = 10.0
 _DISK_CHECK_PAUSE_FACTOR = 100
 # DiskPressure may end early when the free space has risen to this percentage of the eviction threshold.
@@ -134,8 +135,8 @@ class EvictionManager:
     def _update_conditions(self, shortages: Sequence[Shortage]) -> None:
         """Keeps a condition for a while after the pressure ends, so that pods do not return too soon.
 
-        DiskPressure ends at once if enough space is free again, unless an evicted pod had used that space and
-        would fill it again.
+        DiskPressure ends at once if enough space is free again. The exception is when an evicted pod had
+        filled the disk (`_pod_filled_disk`), because its replacement could come here and fill it again.
         """
         if "DiskPressure" not in self.current():
             self._pod_filled_disk = False
@@ -177,9 +178,9 @@ class EvictionManager:
             candidates = [
                 await self._candidate_by_disk(worker, shortage.signal) for worker in workers.values()
             ]
-            # A pod with PersistentVolumeClaims may be unable to run on another node, and its volumes stay
-            # here. So it is evicted only if its files outside those volumes make up at least a tenth of the
-            # missing space.
+            # A pod with PersistentVolumeClaims may be unable to run on another node, and evicting it does not
+            # free their space. So it is evicted only if its other files amount to at least a tenth of what
+            # must be freed to get back to the eviction threshold.
             candidates = [
                 each
                 for each in candidates

@@ -102,8 +102,9 @@ class QuotasReconciler:
     async def reconcile(self, key: Key) -> ReconcileResult:
         """Writes the quota's status if it has changed.
 
-        No charge is lost: the caches are awaited until they have all objects up to the quota's revision, and
-        a later charge changes the quota, so that this write fails with a conflict.
+        This cannot overwrite the usage that a concurrent write of an object adds to the status. If that write
+        is already in the quota as read here, the object is counted, because each cache is awaited up to the
+        quota's resourceVersion. If it comes later, the update of the status fails with a conflict.
         """
         quota = self._quotas.get(*key)
         if quota is None:
@@ -111,8 +112,8 @@ class QuotasReconciler:
         now_ns = self._context.clock.wall_ns()
         used = dict.fromkeys(quota.spec.hard, ZERO)
         usages = self._usages.setdefault(key, {})
-        # For each kind, the next time at which a terminating pod's grace period ends, or None. From then on
-        # that pod counts only towards `count/pods`.
+        # A terminating pod stops using quota, except `count/pods`, when its grace period ends. For each kind,
+        # this has the next such time, or None.
         expiries_ns = []
         object_count = 0
         # `stored` returns all kinds that the store holds, both built-in and custom.

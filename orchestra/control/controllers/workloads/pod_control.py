@@ -97,8 +97,8 @@ class PodControl:
         key = key_of(owner)
         start = 0
         size = 1
-        # A series creates many copies of one pod, and shares the work of admission between them. Identical
-        # pods are the same message object, so there is one series for each id().
+        # `series(pod)` returns a factory that creates copies of that pod, and shares the work of admission
+        # between them. For N identical pods, `pods` has the same object N times, so the key is its id().
         series = {id(pod): self._objects.series(pod) for pod in {id(pod): pod for pod in pods}.values()}
 
         async def create(pod: core.Pod) -> core.Pod:

@@ -1,11 +1,13 @@
-"""Mounts an image's layers for a container, between fork and exec. No symlink in them may lead to the host.
+"""Mounts an image's layers as a container's root file system, between fork and exec.
 
-The spawner, which is the node's container runtime, calls these functions from `rootfs.py`. `upper` is the
-directory for the container's writable layer. `node` has what the spawner has prepared once for all
-containers: `image_options` are the mount options for an overlay of an image, or "" if overlayfs cannot be
-used, and `mount_points_layer` supplies the mount points that an image may lack. In the calls of `mount`,
-"orchestra" is only the source that /proc/mounts shows, as is "overlay" in a call of `mount_overlay`.
-`make_upper` creates an empty writable layer in a directory, with the work directory that overlayfs needs.
+The spawner, which is the node's container runtime, calls these functions from `rootfs.py`. They run before
+the container's root is changed, so they must not follow a symlink in an image: it could point to host files.
+
+`upper` is the directory for the container's writable layer, in which `make_upper` creates the directories
+that overlayfs needs. `node` has what the spawner has prepared once for all containers: `image_options` are
+the mount options for an overlay of an image, or "" if overlayfs cannot be used, and `mount_points_layer`
+supplies the mount points that an image may lack. The mount sources "orchestra" and "overlay" are only labels
+for /proc/mounts.
 """
 
 from __future__ import annotations
@@ -50,15 +52,19 @@ def mount_image(node: NodeRootfs, layers: Sequence[str], upper: str) -> None:
 
 
 def mount_empty(node: NodeRootfs, pod_layer: str, upper: str) -> None:
-    """Mounts a root that has only /dev and `pod_layer`, with files such as /etc/hosts. Raises: OSError."""
+    """Mounts an almost empty root, to which the caller adds the host paths that the container may see.
+
+    `pod_layer` is a directory with the pod's files such as /etc/hosts. Raises: OSError.
+    """
     root = node.mount_point
     if node.image_options:
         make_upper(upper)
-        # Despite its name, `image_layer` has only /proc, /sys and /dev.
+        # `image_layer` is not from an image. It has only the directories /proc, /sys and /dev.
         mount_overlay(root, [pod_layer, node.image_layer], upper, node.image_options)
     else:
         _mount_without_overlay(root, ())
-    # `has_node_layer` is false if the spawner lacked the privileges to prepare the device files in advance.
+    # The /dev of `image_layer` has device files only if the spawner had the privileges to create them, which
+    # `has_node_layer` tells. Without that layer or those files, the host's devices are bind-mounted.
     if not node.image_options or not node.has_node_layer:
         mount_dev(root)
 

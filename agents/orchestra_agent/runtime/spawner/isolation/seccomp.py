@@ -62,8 +62,8 @@ _REFUSED: tuple[tuple[int, dict[str, tuple[int, ...]]], ...] = (
     # syslog
     (34, {"x86_64": (103,), "i386": (103,), "aarch64": (116,), "arm": (103,)}),
 )  # fmt: skip
-# A container runs either an image or, unlike in Kubernetes, programs from the node's own files. One that runs
-# an image gets all of containerd's profile, which also refuses these.
+# The calls that are also refused to a container that runs an image, as in containerd's profile. Unlike in
+# Kubernetes, a container may instead run a program that is installed on the node, and then they do not apply.
 _REFUSED_TO_IMAGES: tuple[tuple[int, dict[str, tuple[int, ...]]], ...] = (
     # pivot_root swapon swapoff kexec_load kexec_file_load migrate_pages move_pages, and unimplemented calls
     (-1, {

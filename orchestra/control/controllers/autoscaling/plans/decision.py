@@ -7,8 +7,8 @@ as a failure. A pod is *serving* while it is running and ready.
 
 `AutoscalerObserved` is the input: the autoscaler, its target's scale and pods, the measurements, and the time
 on the monotonic clock (`now_ns`) and on the wall clock (`wall_ns`). `AutoscalerReport` collects the new
-status and the warning events. Its `set` takes a condition's type, a pair of its reason and message, and
-`holds` for the status "True" or "False". A metric's *source* is the field that its type selects, such as a
+status and the warning events. `report.set(type, (reason, message), holds=...)` sets a condition, whose status
+is "True" if `holds` is true. A metric's *source* is the field that its type selects, such as a
 ResourceMetricSource.
 """
 
@@ -77,7 +77,7 @@ def plan(observed: AutoscalerObserved, history: AutoscalerHistory) -> Autoscaler
     if current == 0:
         message = "scaling is disabled since the replica count of the target is zero"
         if observed.is_asleep:
-            # Scale to zero has removed the replicas, because the target's Services were unused.
+            # Orchestra's scale-to-zero feature, not a user, has removed the replicas of this idle workload.
             message = "the target is asleep: a connection to its Service wakes it, and scaling then resumes"
         _report_inactive(report, (_DISABLED, message), [])
         return AutoscalerPlan(0, report, AutoscalerHistory())
@@ -177,15 +177,16 @@ def _plan_from_metrics(
         now_ns,
         current=current,
         wanted=wanted,
-        # A "brief" measurement covers less than 10 s, and may show only a spike or a pause. So that a spike
-        # causes at most one scale-up step, two more replica counts are passed: `sustained` counts the pods
-        # with such measurements as idle, and `steady` ignores the metrics that have any.
+        # A brief measurement averages a pod's CPU usage over less than 10 s, so it may show only a spike. The
+        # next two arguments keep spikes from causing one scale-up after another. `sustained` is the replicas
+        # that would be needed if the pods with brief measurements were idle.
         sustained=max(each.sustained for each in proposals.values()),
+        # The highest proposal of the metrics that have no brief measurement.
         steady=max((each.replicas for each in proposals.values() if not each.is_brief), default=0),
-        # The fewest replicas that are safe, given that some measurements are missing or outdated.
+        # A lower limit for scaling down, which keeps replicas for the pods whose load may have been missed.
         floor=max(each.floor for each in proposals.values()),
-        # Whether the measurements may understate the load. "Latecomers" are pods that began to serve too
-        # recently to be counted.
+        # Whether the measurements may understate the load. `has_latecomers` means that some pods were left
+        # out, because they began to serve after the measurements of other pods had started.
         may_be_low=any(each.is_brief or each.has_latecomers for each in proposals.values()),
     )
     # `able_to_scale` and `scaling_limited` are the reason and the message for those two conditions.

@@ -1,8 +1,8 @@
 """Decides whether a CronJob starts a Job now, and computes its status. The CronJob controller calls this.
 
-Each scheduled time gets at most one Job, because the Job's name is derived from the time. The history limits
-and ttlSecondsAfterFinished delete that Job only once status.lastScheduleTime has reached its time, so it is
-not created a second time.
+Each scheduled time gets at most one Job, because the Job's name is derived from the time. A finished Job is
+not created again either: the history limits and ttlSecondsAfterFinished delete it only after the CronJob's
+status.lastScheduleTime shows that this scheduled time has been handled (see `is_recorded`).
 
 `owned` is the Jobs that the CronJob controls. Times are seconds since the epoch.
 """
