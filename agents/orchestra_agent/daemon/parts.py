@@ -104,8 +104,8 @@ class AgentParts:
         self.events = EventCorrelator(settings.name, self.clock)
         # The on-disk copy of the node's objects, from which it starts without a master.
         self.store = NodeStateStore(settings.data_dir / "kept")
-        # If the node has no pod network, it gives Services loopback addresses, and writes their names into
-        # the pods' /etc/hosts.
+        # If cluster IPs do not work in the machine's own network, this gives Services loopback addresses
+        # instead, and writes their names into the pods' /etc/hosts.
         self.fallback = Fallback(
             settings,
             self.node_port_proxy,
@@ -121,9 +121,9 @@ class AgentParts:
     def assemble(self, runtime: LocalRuntime, address: NodeAddress, lease_ns: int) -> None:
         """Creates the components that need the container runtime and the node's address.
 
-        The node's lease is the masters' promise not to start its pods elsewhere until a certain time. Pods
-        that must never run twice run only while it lasts. `lease_ns` is the end of the lease that the node
-        held before this agent process started.
+        The node's lease is the masters' promise not to start its pods elsewhere until a certain time. When it
+        expires, the node stops the pods with the annotation `orchestra.dev/at-most-one: "true"`. `lease_ns`
+        is the end of the lease that the node held before this agent process started.
         """
         settings = self.settings
         self.runtime = runtime
@@ -153,7 +153,7 @@ class AgentParts:
         self.network = NodeNetwork(
             settings, runtime, self.address, self.node_port_proxy, self.fallback, listener
         )
-        # The agent does not answer load balancers' health checks on a port that a pod has as a host port.
+        # The agent listens on kube-proxy's health check ports, but gives up one that a pod has as a hostPort.
         self.ports.on_host_ports_changed = self.network.health_ports.yield_to
         # The packet holder delays the packets to a Service that is scaled to zero until it has a pod again.
         self.scale_to_zero.install_packet_holder(self.network.pods.rules, partial(self.reporter.record, None))
@@ -190,15 +190,16 @@ class AgentParts:
         # Restarts containers after the node's IP address has changed.
         self.address_change = AddressChangeHandler(self.address, self.registry, self.reporter.record)
         self.lease = lease
-        # If the spawner (the parent process of all containers) has its own mount namespace, containers get
-        # their volumes by bind mounts.
+        # `spawner_root` is not empty if the spawner (the parent process of all containers) has its own mount
+        # namespace. Containers then get their volumes by bind mounts.
         folders = DiskFolders(settings.data_dir, are_mounted=bool(runtime.spawner_root))
         self.provisioner = VolumeProvisioner(
             settings.name, self.context.volumes, folders, self.session.outbox.report_volume
         )
         # Reports the size and the free space of the disks that hold PersistentVolumes.
         self.disks = DiskMeter(self.session.outbox.report_disks)
-        # Remembers the node's volumes, to correct a cluster store that was restored from an old backup.
+        # Saves the PersistentVolume objects of the volumes on this node. It reports them to the master if the
+        # cluster's store has lost them or has older versions, as after a restore from a backup.
         self.known_volumes = KnownVolumes(
             settings.name, settings.data_dir, self.context.volumes, self.session.outbox.report_volume
         )

@@ -5,8 +5,8 @@ It sends no packets: it reads the cluster's objects, and evaluates the policies 
 
 - A "party" is what the SOURCE or the DESTINATION argument names, such as a workload or a Service.
 - An "end" is a single network peer, such as one pod, one node or one external address.
-- A "target" is an end and a port at which connections to the destination arrive. Its `entry` is set if the
-  client connects through a node port or a hostPort, and its `service` if it connects through a Service.
+- A "target" is an end and a port that receive the destination's traffic, such as one pod of a Service. If
+  the client connects to a node port or a hostPort, the target's `entry` is that node and port.
 - A "path" is one possible connection from an end to a target.
 - An "outcome" is the policies' verdict on a path, with the rule that decides it.
 """
@@ -49,6 +49,7 @@ async def _can_reach(session: Session) -> int:
     )
     if targets and not outcomes:
         if any(each.entry for each in targets):
+            # With externalTrafficPolicy Local, a node port leads only to the Service's pods on that node.
             cluster.note("The two have no IP family in common, or that node has no endpoint of its own.")
         else:
             cluster.note("The two have no IP family in common.")

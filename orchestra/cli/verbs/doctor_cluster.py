@@ -3,10 +3,8 @@
 The checks themselves are pure functions in `objects/findings` and `hosts/doctor`. Each returns "findings": a
 problem with its remedy. A "fatal" finding makes the examination fail, and any other is a warning.
 
-A "master" is a control plane server, and a "member" is a master in the Raft group. A master's "actors" are
-its long-running tasks, and a "detour" is a report that a node has a connection to the cluster but cannot
-reach some of the masters. The "edge" is the nodes' proxy for Ingresses and Gateways. An "application" is a
-workload as the dashboard lists it, and a "site" is a host name that the cluster serves.
+A "master" is a control plane server, and a "member" is a master in the Raft group. The module `edge` has the
+checks for NetworkPolicies, and for the nodes' proxy for Ingresses and Gateways.
 """
 
 import asyncio
@@ -135,7 +133,8 @@ class ClusterChecks:
     async def _check_cluster_state(self, versions: dict[str, str]) -> None:
         """Runs the checks that need a Raft leader. `versions` has each master's Orchestra version by name."""
         client = self._session.client
-        # With `try_masters`, the nodes first dial every master, so that the detours are up to date.
+        # The status lists the master's background tasks ("actors"), and for each node the masters that it
+        # cannot reach ("detours"). With `try_masters`, the nodes first try to connect to every master.
         if status := await self._fetch_or_skip("the master's parts", client.status(try_masters=True)):
             self.findings += cluster.actor_findings(status)
             self.findings += masters.detour_findings(status.detours, self._members)
@@ -143,6 +142,8 @@ class ClusterChecks:
         if nodes is not None:
             self.findings += cluster.node_findings(nodes.items)
         self.findings += version_findings(__version__, versions, nodes.items if nodes else ())
+        # The problems of workloads and pods ("applications"), and of Ingresses, Gateways, routes and Services
+        # ("sites").
         if problems := await self._fetch_or_skip(
             "applications and sites", problem_findings(self._session, self.skipped.append)
         ):

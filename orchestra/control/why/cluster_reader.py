@@ -104,7 +104,7 @@ class ClusterReader:
             try:
                 page = await self.access.client.list(kind, namespace, limit=self._limit)
             except (Forbidden, BadRequest):
-                # Masters of 0.4.0 answer BadRequest for a kind that they do not know.
+                # A master that still runs Orchestra 0.4.0 answers BadRequest for a kind that was added later.
                 self._forbidden.add(kind)
             else:
                 if page.continue_:

@@ -36,8 +36,8 @@ class SchedulingResult:
     answer: SchedulingExplanation
     # The plural names of the kinds that the user may not list. Each makes the simulation incomplete.
     hidden: Sequence[str]
-    # The message of the real scheduler's Event about the node that comes closest to fitting. The CLI sets it
-    # if `hidden` is not empty and `fits` is False.
+    # The real scheduler records an Event that names the node on which a pending pod comes closest to fitting.
+    # The CLI puts that Event's message here if `hidden` is not empty and `fits` is False.
     event: str = ""
 
     @property
@@ -105,10 +105,11 @@ async def explain_scheduling(
                 for node, reasons in answer.nearest.items()
                 if any(reason.kind == "resource" for reason in reasons)
             ]
-            # The measured usage of running pods, by uid. `advise` adds it to `answer`, with helpful changes.
+            # The measured CPU and memory usage of running pods, by uid.
             usages: Usages = {}
             if full_nodes:
                 usages = await reader.usages(obj.metadata.namespace, _selector(subject), full_nodes)
+            # This stores the usage in `answer`, and suggestions for how to make the pod fit.
             await compute(partial(advise, model, answer, usages))
         if subject.file:
             # The object comes from a manifest. Its pods stay in the model, and compete with later objects.

@@ -1,8 +1,7 @@
 """Copies the blobs and manifests ("pieces") of the built-in image registry between masters.
 
 `pieces.py` uses this client. It calls the other masters at the path /v2/_pieces/, which cannot collide with a
-repository's name. The argument "" of its requests is the scope of a registry bearer token: they need none.
-A "session" is the HTTP client for one master's address.
+repository's name. A "session" is the HTTP client for one master's address.
 """
 
 import asyncio
@@ -25,6 +24,8 @@ from orchestra.images.registry.disk import RegistryDisk
 MASTER_NAME_HEADER: Final = "Orchestra-Master"
 # The time limit of a copy, to which one second is added for each MiB.
 _COPY_SECONDS: Final = 20
+# The scope for a registry bearer token. It is empty, because requests between masters need no such token.
+_NO_SCOPE: Final = ""
 
 
 class PeerTransfer:
@@ -44,7 +45,7 @@ class PeerTransfer:
 
     async def _ask_name(self, session: RegistrySession) -> tuple[RegistrySession, str]:
         """Asks a master for its name, and returns that with the session."""
-        async with session.request("GET", session.url("_pieces/"), "") as response:
+        async with session.request("GET", session.url("_pieces/"), _NO_SCOPE) as response:
             return session, response.headers.get(MASTER_NAME_HEADER, "")
 
     async def _others(self) -> AsyncGenerator[RegistrySession, None]:
@@ -80,7 +81,7 @@ class PeerTransfer:
                 try:
                     async with (
                         asyncio.timeout(_COPY_SECONDS + (size >> 20)),
-                        session.request("PUT", url, "", body=path),
+                        session.request("PUT", url, _NO_SCOPE, body=path),
                     ):
                         copies -= 1
                 except (RegistryError, TimeoutError) as error:
@@ -100,7 +101,7 @@ class PeerTransfer:
                 url = session.url(f"_pieces/{digest}")
                 try:
                     piece = Descriptor(media_type="", digest=digest, size=size)
-                    async with aclosing(download(session, url, "", piece, offset=0)) as chunks:
+                    async with aclosing(download(session, url, _NO_SCOPE, piece, offset=0)) as chunks:
                         async for chunk in chunks:
                             await disk.run(draft.append, chunk)
                     await disk.run(disk.commit, draft, digest)

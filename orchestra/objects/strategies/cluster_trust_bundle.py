@@ -3,9 +3,8 @@
 A ClusterTrustBundle holds CA certificates, which pods in any namespace can mount. The base class in
 `strategy.py` documents each attribute and hook of a strategy.
 
-`errors.check` takes a field's path, its text and a function of `names`, and records the error message that
-the function returns, if any. `bundle_problem` returns why a PEM text is not a bundle of CA certificates, or
-"".
+`errors.check(path, text, syntax_check)` records an error for the field at `path` if `text` fails the check.
+`bundle_problem` returns why a PEM text is not a bundle of CA certificates, or "".
 """
 
 from orchestra.objects import names

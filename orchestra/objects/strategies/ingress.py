@@ -104,8 +104,8 @@ class IngressStrategy(Strategy[networking.Ingress]):
         yield from self.update_warnings(obj, obj)
 
     def update_warnings(self, new: networking.Ingress, old: networking.Ingress) -> Iterator[Violation]:
-        # OWN_CLASS is the IngressClass of Orchestra's built-in controller. That controller ignores some
-        # annotations with a warning, and refuses to serve an Ingress that has certain others.
+        # OWN_CLASS is the IngressClass of Orchestra's built-in controller. It ignores an unsupported
+        # annotation with a warning, but refuses to serve the Ingress if the annotation would restrict access.
         if class_of(new) == OWN_CLASS:
             from orchestra.objects.network.ingress_annotations import parse_ingress_settings
 

@@ -72,7 +72,8 @@ class SortTarget(IntEnum):
 class SortOrder(IntEnum):
     """The direction in which a range is sorted.
 
-    NONE sorts ascending. As in etcd, if the sort target is not KEY, NONE sorts only the first limit + 1 keys.
+    NONE sorts ascending, but with a quirk of etcd: a Range with a limit and no filters takes the first
+    `limit` + 1 keys in key order, and sorts only those by the sort target. ASCEND sorts the whole range.
     """
 
     NONE = 0

@@ -35,7 +35,7 @@ class NodeRoutingFacts:
     layout: NetworkLayout | None = None
     # The names of the nodes that do not answer.
     unreachable_nodes: frozenset[str] = frozenset()
-    # All nodes if `layout` is None, because their pods are then reached through node ports. Otherwise empty.
+    # The addresses and pod CIDRs of the cluster's nodes, for `detours`. Empty if this node has a pod network.
     nodes: tuple[wire.NodeNetwork, ...] = ()
     # The cluster's DNS domain.
     domain: str = "cluster.local"
@@ -55,7 +55,7 @@ class NodeRoutingFacts:
 
     @cached_property
     def detours(self) -> NodePortDetours:
-        """Replaces the endpoints to which this node has no route by node ports on their nodes."""
+        """Without a pod network, this replaces a pod on another node by the Service's node port there."""
         return NodePortDetours(self.nodes, self.node)
 
 

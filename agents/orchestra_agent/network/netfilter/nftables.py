@@ -4,8 +4,10 @@ The agent is the node's daemon, like the kubelet. Several nodes may share one ma
 names for its tables, which `KernelNames` provides.
 
 `commit` runs the program `nft` with commands as text. Queries use netlink directly, which is much faster than
-starting a process. All functions block. Those that take no `Netlink` socket work in the network namespace
-that has the routes and rules for pods: the machine's own, or a separate one if the agent is not root.
+starting a process. All functions block.
+
+The routes and rules for pods are in the machine's own network namespace, or in a separate one if the agent is
+not root. `@netns.in_pod_network` runs a function in that namespace.
 """
 
 import errno

@@ -86,8 +86,8 @@ class Aggregator:
             service = await self._objects.get(API_SERVICE, "", name)
         except NotFound:
             return None
-        # An aggregated API is proxied. The exception is metrics.k8s.io, which the masters serve themselves
-        # while its server is unavailable.
+        # `is_proxied` is false if the APIService names no Service. It is also false for metrics.k8s.io while
+        # the metrics server is unavailable, because the masters then serve that API themselves.
         return service if is_proxied(service) else None
 
     def route(
@@ -99,7 +99,7 @@ class Aggregator:
 
         async def answer(call: RestCall) -> HttpResponse | None:
             if local_route is not None:
-                # The local handler needs its own route, in case `forward` falls back to it.
+                # `call.route` is the proxy's route by now. Restore it, in case `local_handler` is called.
                 call.route = local_route
             return await self.forward(call, service, local_handler, is_stream=is_stream)
 

@@ -65,6 +65,6 @@ def _media_type(entry: int, start: bytes) -> str:
 
 
 async def _no_input() -> AsyncIterator[bytes]:
-    """Yields one empty StreamInput for the agent, and then keeps the input open until it is cancelled."""
+    """Yields the stream's input, which the agent ignores: one empty message, then none until cancelled."""
     yield b""
     await asyncio.Event().wait()

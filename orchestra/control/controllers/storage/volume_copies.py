@@ -165,8 +165,8 @@ class VolumeCopiesReconciler:
                 live.metadata.annotations.pop(name, None)
                 if value:
                     live.metadata.annotations[name] = value
-            # Increment the annotation that counts the changes of this PersistentVolume. Unlike the
-            # resourceVersion, it can be compared with a node's after the store is restored from a backup.
+            # Increment the volume's version annotation. Nodes save a copy of this object, and after the store
+            # is restored from a backup, that version shows whether a node's copy is newer than the store's.
             advance(live)
 
         if any(stored.get(name, "") != value for name, value in wanted.items()):
@@ -219,10 +219,9 @@ class VolumeCopiesReconciler:
                 await self._write(observed, step.on_success(results[-1]))
                 memory.failures.pop(step.job, None)
                 if step.job == replicas.JOB:
-                    # Remember when this replication has ended and begun. The last node has received the data,
-                    # so it is removed from `full_nodes`, the nodes that had no disk space for the replica.
                     memory.replicated_ns = self._context.clock.monotonic_ns()
                     memory.replication_begun_ns = observed.now_ns
+                    # `full_nodes` had no disk space for the replica. `step.nodes[-1]` has just received it.
                     memory.full_nodes.discard(step.nodes[-1])
                     self._notify(key)
         return ReconcileResult(requeue_after_ns=0)
@@ -283,8 +282,8 @@ class VolumeCopiesReconciler:
             write.apply(live)
 
         if before.task and before.task.stage == INSTALLING:
-            # In this stage the task replaces the volume's data with a copy. Setting `pod_ended_ns` marks the
-            # replica as outdated, until a replication that began after this time has succeeded.
+            # In this stage the task replaces the volume's data, so the replica becomes outdated. The planner
+            # requires a new replication after `pod_ended_ns`, so that field is set although no pod has ended.
             self._memories.setdefault(name, VolumeMemory()).pod_ended_ns = observed.now_ns
         volume = await self._writes.mutate(name, observed.volume, change)
         memory = self._memories.setdefault(name, VolumeMemory())

@@ -2,9 +2,10 @@
 
 It writes the statuses of GatewayClasses, Gateways and routes (objects such as HTTPRoutes), maintains a
 Service for each Gateway, and creates the GatewayClass `orchestra`. It works from plans, which are the routing
-rules and conditions that the `Planner` has computed for each object, and from the nodes' reports about their
-fronts (the ports on which their HTTP proxies listen). A "front Service" is the Service that leads to a
-Gateway's fronts.
+rules and conditions that the `Planner` has computed for each object, and from the nodes' reports.
+
+Nodes run an HTTP proxy, and a *front* is a port on which these proxies listen. For each port of its
+listeners, a Gateway gets a front of its own (`plan.fronts`), to which its Service ("front Service") leads.
 
 The `Edge` holds the state that the HTTP routing controllers share on the leader (the master that runs the
 controllers). Its `table` has the merged routing rules, and its `proxies` has the nodes' reports.
@@ -163,8 +164,8 @@ class GatewayStatusReconciler:
     ) -> ReconcileResult:
         plan = self._planner.gateways.get(key)
         if plan is None and obj is not None and self._is_orphaned(key, obj):
-            # An empty status gets the definition's default, which says that the Gateway waits for a
-            # controller.
+            # Clear the status. The CustomResourceDefinition's default then applies, which says that the
+            # Gateway is waiting for a controller.
             await self._write_status(obj, lambda before: {})
         if plan is None or not plan.fronts:
             await self._edge.front_services.remove(key.namespace, service_name(key.name))
@@ -174,8 +175,8 @@ class GatewayStatusReconciler:
         # Gateway needs none.
         service = await self._reconcile_service(plan) if plan.fronts else ""
         proxies = self._edge.proxies
-        # Besides its own fronts, a Gateway may be served by `node_fronts`: the same ports on the nodes' own
-        # addresses.
+        # If the cluster has no pool of load-balancer addresses, clients may also reach a Gateway at the
+        # nodes' IP addresses. `node_fronts` are the fronts for that, which Gateways and Ingresses share.
         fronts = (*plan.fronts.values(), *plan.node_fronts.values())
         front_statuses = {front.name: proxies.front_status(front.name) for front in fronts}
         now_ns = self._objects.clock.wall_ns()

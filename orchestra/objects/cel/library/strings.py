@@ -7,6 +7,7 @@ optionally a function that computes the cost from the CEL arguments.
 An implementation's first argument, `run`, is the state of the evaluation. It limits Kubernetes' "cost", and
 also "work", our own measure that approximates running time. `run.charge_work` spends an estimated amount of
 work, and `run.charge_string` spends the work of creating a string of the given length.
+A "scan cost" is Kubernetes' cost of reading a string once: a tenth of its length, rounded up.
 """
 
 from collections.abc import Sequence

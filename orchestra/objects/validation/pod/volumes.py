@@ -5,8 +5,8 @@ PersistentVolumes have too.
 
 `errors` collects the violations. Its `check` and `check_required` apply a syntax check from `names`, and
 return whether the value passes. A *lenient* error rejects a write through the REST API, but is only a warning
-for a write through the more tolerant gRPC API. `with_kubernetes_*` gives the path or reason that Kubernetes
-reports for an error, where ours differs.
+for a write through the more tolerant gRPC API. After `with_kubernetes_path(ours, theirs)`, REST clients get
+an error about the field path `ours` under the path `theirs`, where Kubernetes reports it.
 """
 
 from collections.abc import Iterable
@@ -44,8 +44,8 @@ def validate_volumes(errors: FieldErrors, spec: core.PodSpec, path: str) -> dict
     types: dict[str, str] = {}
     for index, volume in enumerate(spec.volumes):
         item_path = f"{path}.volumes[{index}]"
-        # Orchestra 0.4.0 ran a pod with an invalid volume as long as no container mounted it. To keep such
-        # pods working, the errors that 0.4.0 did not report are lenient for a volume that is not mounted.
+        # Orchestra 0.4.0, an earlier release, checked less, and ran a pod with an invalid volume if no
+        # container mounted it. For such a volume, `validate_source` makes the newer checks' errors lenient.
         ran_in_0_4 = volume.name not in mounted
         if errors.check_required(f"{item_path}.name", volume.name, names.dns_label) and volume.name in types:
             errors.duplicate(f"{item_path}.name", volume.name)

@@ -111,7 +111,7 @@ def _apply_all(
 ) -> tuple[SnapshotMark, KvStateMachine]:
     """Applies all entries to the machine, and returns its new mark and the machine.
 
-    Raises: WrongIdentity, a StorageError, for a command that only a newer version of Orchestra knows.
+    Raises: StorageError if an entry has a command that only a newer version of Orchestra can decode.
     """
     term = mark.term
     configuration = mark.configuration

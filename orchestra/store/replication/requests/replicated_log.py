@@ -204,7 +204,7 @@ class ReplicatedLog:
     async def propose_once(self, command: bytes) -> CommandResult:
         """Proposes a command in this leader's current term, and never again in a later term.
 
-        A new Raft leader uses this to write the key in the store that names it as the leader in this term.
+        A newly elected Raft leader uses this to write its own name to the key /orchestra/leader.
 
         Raises: StoreUnavailable.
         """
@@ -223,7 +223,7 @@ class ReplicatedLog:
         if self._is_up_to_date():
             return
         answer = self.reads.add()
-        # New reads need a request for Raft's read index, unless earlier ones are still waiting for theirs.
+        # The driver asks Raft for a read index. While it awaits one for earlier reads, new reads just queue.
         if self.reads.needs_request:
             self.wakeup.wake()
         if self._timer is None:
@@ -234,7 +234,7 @@ class ReplicatedLog:
         """Returns whether this member has certainly applied every answered write, without asking Raft.
 
         That is true for the only member of a cluster, once it has applied the entries that it started with.
-        It is not certain with a learner, because the learner may apply and answer a write first.
+        A learner (non-voting member) could apply a write and answer its client before this member applies it.
         """
         core = self._core
         applied = self.reads.applied_index

@@ -3,8 +3,8 @@
 `planner` calls these pure functions. A node is *lost* while its agent is disconnected. A failover discards
 the writes since the last replication, so it happens only if all of these hold:
 
-- The node has crashed, or the pods stopped gracefully and the replica was updated afterwards. While that
-  update is due, the replica's state is `OWED`, and there is no failover. `WHOLE` means that it has all data.
+- The node has crashed, or the replica has all data (its state is `WHOLE`). After the pods have stopped
+  gracefully, the state is `OWED` until a final replication has run, and that state prevents a failover.
 - A pod is waiting for the volume.
 - The pod can run on the new node with all its claims. So the volume's whole *colocation group*, which is all
   volumes that share pods with it, goes to one node.
@@ -14,8 +14,8 @@ running operation, called a *task*. A failover is a task that starts directly in
 in which the replica becomes the volume's data. During that stage the volume is *on hold* (the annotation
 HOLD), so that no pod starts with it.
 
-A node keeps a replica in the subfolder COPY_FOLDER of the volume's folder. A *chore* (`Cleanup`) is clean-up
-that a node does later: it deletes the folders in `remove`, or with `keep` saves outdated data as a snapshot.
+A node keeps a replica in the subfolder COPY_FOLDER of the volume's folder. The record's `chores` are pending
+clean-ups. Each (`Cleanup`) names a node, the folders to `remove` there, and optionally old data to `keep`.
 
 `VolumeObserved` is all that is known about one volume and the cluster at one moment. The planned step is a
 `Wait` (until a time or a change), a `Write` of a new record, or a `RunJob`, for which agents run commands.
@@ -55,8 +55,8 @@ def plan(observed: VolumeObserved) -> CopyStep:
     if not node:
         return Wait()
     members = _members_on_same_node(observed)
-    # A lost node counts as dead only after a delay. By then its agent's lease (its time-limited permission to
-    # run pods that must never run twice) has expired, and the agent has stopped those pods.
+    # A lost node counts as dead only after a delay. By then its agent, having no contact with the control
+    # plane, has stopped the pods that have the annotation `orchestra.dev/at-most-one: "true"`.
     dead_ns = max(each.dead_at_ns(lost_ns) for each in members)
     if observed.now_ns < dead_ns:
         return Wait(dead_ns)
@@ -189,12 +189,12 @@ def _target(observed: VolumeObserved) -> tuple[str, str]:
 def _relocate_replica(observed: VolumeObserved, copies: Copies, node: str) -> CopyStep:
     """Returns the next step in copying the replica to `node`, on which the pods can run."""
     assert copies.replica is not None
-    # Drop the chores that would remove COPY_FOLDER from the new node. Each first checks that the volume's own
-    # node has the data, so it would run only once that node is reachable, and then remove the new replica.
+    # Cancel any pending deletion of COPY_FOLDER on `node`. Such a chore cannot run while the volume's own
+    # node is lost, so it would run later, and delete the replica that is about to be copied there.
     chores = [
         each for each in copies.chores if (each.node, each.remove, each.keep) != (node, [COPY_FOLDER], None)
     ]
-    # `copies.replica.node` has the current replica, and `copies.replica_node` is to get the next one.
+    # `copies.replica.node` has the replica now. `copies.replica_node` is the destination of the next copy.
     if copies.replica_node not in ("", node, copies.replica.node):
         chores.append(Cleanup(copies.replica_node, "an unfinished replica", [COPY_FOLDER]))
     if (chores, node) != (copies.chores, copies.replica_node):
