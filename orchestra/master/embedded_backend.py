@@ -186,8 +186,9 @@ class EmbeddedBackend:
         elif not await asyncio.to_thread(marker.exists):
             return
         await keys.wait_until(lambda: keys.is_secure)
-        # This takes new Raft snapshots until they have displaced all old snapshots and log files. Each needs
-        # a new log index, so it first calls `bump_revision`, which commits an entry without other effects.
+        # Raft's old snapshots and log files still have the unencrypted Secrets, so this takes new snapshots
+        # until all old files are deleted. A snapshot can be taken only if the log has grown since the last
+        # one, so before each it calls `bump_revision`, which makes a dummy write.
         await self._member.snapshots.replace_files(self.gate.credential_cache.bump_revision)
         await asyncio.to_thread(marker.unlink)
         log.info("replaced the files that held Secrets in plain text")
@@ -285,11 +286,11 @@ async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
         raise
     responder.member = member
     if transport is not None:
-        # The member calls this at each heartbeat. If a call is late, a thread of the transport tells the
-        # peers that this member is busy but alive, which prevents needless elections.
+        # The member calls this at each heartbeat. If the event loop is too busy to make that call in time, a
+        # background thread tells the peers that this member is alive, so that they start no election.
         member.report_on_time = transport.report_on_time
-        # The stored peer addresses of a majority may be out of date. The members then find each other by the
-        # addresses in --initial-cluster.
+        # The peers' addresses in the Raft membership may be out of date, so the transport also tries those in
+        # --initial-cluster.
         listed = settings.initial_cluster
         hints = {info.id: (listed[info.name],) for info in member.membership() if info.name in listed}
         # The transport connects to its peers once it knows this member's identity.

@@ -61,8 +61,8 @@ _ERROR_MESSAGES: Final = {
 
 def check_selectable(resource: Resource, selector: FieldSelector) -> None:
     """Raises BadRequest, in Kubernetes' wording, for the first field that the resource does not support."""
-    # A resource is one API group and version in which a kind is served, and `stored` is that kind. For a
-    # custom kind, `selectable` has the CRD's selectableFields. `kind.resource` is a name like "jobs.batch".
+    # `resource` is a kind in one API version, and `kind` describes it regardless of version. `kind.resource`
+    # is a name like "jobs.batch". For a custom kind, `resource.selectable` has the CRD's selectableFields.
     kind = resource.stored
     fields: tuple[str, ...] | None
     if kind.is_built_in:

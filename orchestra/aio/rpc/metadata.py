@@ -1,21 +1,20 @@
 """The keys of the gRPC metadata in calls between clients, masters (control-plane servers) and node agents.
 
-`Session` is an agent's long-lived stream to the leader (the master that runs the controllers). Another
-master, a follower, may relay it.
+`Session` is an agent's long-lived stream to the leader (the master that runs the controllers). Any other
+master is a follower. It answers a `Session` call with a redirect to the leader, or relays the call to it.
 """
 
 import time
 from collections.abc import Iterable
 from typing import Final
 
-# In a `Session` call: the address of the master to which the agent has just lost its connection. If that
-# master still counts as the leader, the called master waits a while for another leader to be elected, before
-# it sends the agent back to that address.
+# In a `Session` call: the address of the master to which the agent has just lost its connection. That master
+# may have died. So a follower redirects the agent to it only after waiting in vain for a new leader.
 LOST_MASTER: Final = "orchestra-lost"
 # In a `Session` call: if the lost master is still the leader, the agent wants the call to be relayed to it.
 WANTS_RELAY: Final = "orchestra-wants-relay"
-# In a `Session` call in a large cluster: asks a follower to keep the agent's connection and relay the call,
-# which spares the leader a connection. The follower passes this key on to the leader.
+# In a `Session` call: asks a follower to relay the call instead of redirecting it. In a large cluster, this
+# spreads the agents' TLS connections over all masters. The follower passes this key on to the leader.
 RELAY_VIA_FOLLOWER: Final = "orchestra-held"
 # A key with its value, sent by a client that knows other masters. A master that cannot serve the call now
 # then fails it at once, instead of waiting.

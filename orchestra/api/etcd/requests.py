@@ -151,8 +151,8 @@ def _ops_of(requests: Sequence[pb.RequestOp], compacted: int, operations_max: in
         elif which == "request_range":
             read = range_of(request.request_range)
             if read.revision < min(0, compacted):
-                # A negative revision means the newest one. But within a transaction, etcd first compares it
-                # with the compact revision.
+                # The store reads a negative revision as "the newest". But in a transaction, etcd rejects one
+                # that is below the compact revision. For example, -2 always fails, and -1 after a compaction.
                 raise EtcdError(COMPACTED)
             ops.append(read)
         elif which == "request_delete_range":

@@ -44,7 +44,7 @@ IDLE_SECONDS: Final = 5 * RENEWAL_SECONDS
 def has_living_clients(path: str) -> bool:
     """Whether a process that has run the profile's plugin still runs. Removes the records of the others."""
     if IS_WINDOWS:
-        # There the plugin's parent is the launcher of a virtual environment, and the client is unknown.
+        # On Windows the plugin cannot find out the pid of the client that ran it, so assume that one runs.
         return True
     # This folder has an empty file for each such process, named by its pid.
     folder = clients_folder(path)

@@ -2,8 +2,7 @@
 
 The server stores each kind in one API version. A "view" is another version of a stored kind, such as
 `hpa.v1.autoscaling`, and this module converts to it. A workload is "asleep", and has the annotation ASLEEP,
-if it was scaled to zero for being idle, until the next connection wakes it. A "short read" is a command that
-runs on a blocking socket, which starts faster than asyncio.
+if it was scaled to zero for being idle, until the next connection wakes it.
 
 A Session has the parsed command line, the API client and the output streams of one run of a command. A
 Selection is what the arguments name: its `kinds`, and as `targets` the (kind, name) of each named object.
@@ -147,9 +146,9 @@ async def _get(session: Session) -> int:
             options.field_selector = view.stored_selector(options.field_selector)
     if options.watch or options.watch_only:
         return await _watch(session, output, selection)
-    # The arguments may name just a kind, without object names, and that kind may be custom. `found.failures`
-    # has the errors for missing objects and for manifests that cannot be parsed. `found.as_list` means that
-    # the command line has asked for a list, so that even a single object is printed as one.
+    # Object names are optional (`get pods`), and custom resources are allowed. `found.failures` has the
+    # errors for missing objects and for manifests that cannot be parsed. `found.as_list` means that the
+    # command line has asked for a list, so that even a single object is printed as one.
     found = await find(session, need_names=False, custom=True)
     if options.ignore_not_found:
         found.ignore_missing()
@@ -164,7 +163,7 @@ async def _get(session: Session) -> int:
 
 
 def _is_short_read(session: Session) -> bool:
-    """Whether the command needs only a few requests, which a blocking socket can make one after another."""
+    """Whether the command makes so few requests that it can run without asyncio, which is slow to import."""
     options = session.options
     streams = options.watch or options.watch_only or options.raw
     return not (streams or filenames(session) or len(session.arguments) > 4)

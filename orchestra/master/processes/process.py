@@ -3,8 +3,10 @@
 A child runs either an API server, or the scheduler and the controllers. This code runs in the parent
 (`parent.py`); the child's program is `child.py`. The two talk over a "link", a socket for calls in both
 directions (`link.py`). Once in each exchange interval (EXCHANGE_SECONDS) the parent calls the child to
-exchange shared state, such as how much of their request rates and open streams each user has used
-(`Charges`). That call is also the heartbeat.
+exchange shared state. That call is also the heartbeat.
+
+The API limits each user's request rate and number of open streams across all processes of a master. So the
+shared state includes `Charges`: by user, the requests made and the streams opened or closed at a process.
 """
 
 import asyncio
@@ -48,8 +50,7 @@ class ChildProcess:
         self.connections = connections
         self.pid = popen.pid
         self.is_ready = False
-        # How much of their request rates the users have used at the master's other processes, as far as this
-        # child has not been sent it yet.
+        # The usage at the master's other processes, which the next exchange sends to this child.
         self.pending_charges = Charges()
         # Only its `streams` is used: how many watches, log streams and exec sessions each user has open at
         # this child. When the child ends, the other processes are told to subtract them.

@@ -5,9 +5,9 @@ diff, as `kubectl apply` does: `three_way` returns a strategic merge patch, and 
 patch. `load_patch` parses a patch's JSON, `clone` copies a JSON value deeply, and `json_equal` compares two
 values.
 
-No input is changed, and no output shares a list or an object with an input. Size and depth are limited. How a
-list is merged comes from the options of its protobuf field. The result is not checked here: the caller
-decodes and validates it.
+No input is changed, and no output shares a list or an object with an input. Size and depth are limited. A
+strategic merge patch takes each list's merge key from the field's definition in the .proto files, such as
+`merge_key: "name"`. The result is not checked here: the caller decodes and validates it.
 """
 
 from orchestra.objects.patches.diff import three_way

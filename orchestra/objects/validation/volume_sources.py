@@ -74,9 +74,9 @@ def validate_source(
 ) -> str:
     """Checks that exactly one volume type is set, and checks its fields. Returns the type's name, or "".
 
-    `ran_in_0_4` says that Orchestra 0.4.0 could use the pod or PersistentVolume even if this source is
-    invalid. That holds for a PersistentVolume, and for a pod's volume that no container mounts. Errors that
-    0.4.0 did not report are then lenient.
+    `ran_in_0_4` is true for a PersistentVolume, and for a pod's volume that no container mounts. With
+    Orchestra 0.4.0, such an object worked even if this source was invalid. So that its manifest can still be
+    applied, the checks that were added after 0.4.0 then report lenient errors.
     """
     sources = [(field.name, source) for field, source in volume_source.ListFields()]
     if not sources:

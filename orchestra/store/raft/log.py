@@ -90,7 +90,7 @@ class RaftLog:
         # if a leader replaces some of those entries meanwhile.
         self._persisting_index = 0
         # The next two are None except between `begin_install` and `finish_install` or `undo_install`.
-        # The index, term and configuration of the last applied entry, which has left the log.
+        # The index, term and configuration at `applied`, saved because `begin_install` drops all entries.
         self._applied_before_install: SnapshotMark | None = None
         # The previous log, which is restored if the snapshot cannot be installed.
         self._replaced_log: _ReplacedLog | None = None

@@ -114,8 +114,8 @@ class DnsResponder:
             dependencies.add(_SHORT_LIVED)
         reply = _encode(query, aliases, answer, limit)
         self._clear_cache_if_full()
-        # None stands for data that never changes. It is dropped unless it is the sole dependency: the cache
-        # adds a query's size to `size_bytes` once for each dependency, and would otherwise not count it.
+        # The zone gives the dependency None for an answer that no Service affects. Storing it wastes memory,
+        # but one dependency must remain, because the cache counts a query's bytes only with its dependencies.
         if dependencies != {None}:
             dependencies.discard(None)
         # The first two bytes of a message are its id, which differs for each query. The tuple gives a TCP

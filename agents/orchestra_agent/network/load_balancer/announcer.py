@@ -37,8 +37,8 @@ log = get_logger("agent.announcer")
 
 # Every pod that starts changes links and routes. They are read once for all changes within this time.
 _BATCH_WAIT_S: Final = 0.5
-# How often a failed link is retried, and how often the health check ports follow a change of the node's
-# address.
+# How often a failed link is retried. Also how often `run` checks whether the node's IP address has changed,
+# in which case the health check node ports must listen on the new one.
 _RETRY_S: Final = 2.0
 _NO_ENDPOINT: Final = (
     "no node in the network of this address has a working pod network and, if externalTrafficPolicy is "
@@ -262,8 +262,8 @@ class Announcer:
 
     def _report(self, link: Link, status: SpeakerStatus) -> None:
         """Records Events for the changes in the addresses that this node holds, or that no node does."""
-        # `held` has this node's addresses, and `unheld` those without a holder. Each is a set of addresses,
-        # stored as a dict from an address's prefix to a bitmap of last bytes. `addresses_in` lists them.
+        # `held` has the addresses that this node holds, and `unheld` those without a holder. Both are sets in
+        # the compact form of `blocks.py`, which `addresses_in` iterates over.
         before = self._reported.get(link, SpeakerStatus(held={}, unheld={}))
         self._reported[link] = status
         for address in addresses_in(difference(status.held, before.held)):

@@ -7,8 +7,10 @@ all that they refer to. The module does no I/O.
 `Schema`, `Field` and `Shape` are the JSON codec's description of a message, of a field, and of a field's JSON
 type. In comments, a lower-case "schema" is an OpenAPI schema. A `Resource` is a kind in one API version, and
 a `CustomVersion` is the `Resource` of a custom kind. A `BodyType` is the apiVersion, kind and message of a
-request or response body. `Steps` is a generator that yields wherever it may be paused, and returns its
-result.
+request or response body.
+
+Converting the schema of a large custom kind would block the event loop. So that work is done in generators
+(of the type `Steps`) that yield None now and then, at which point the caller can let other tasks run.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -118,8 +120,8 @@ class Definitions:
     """Collects the definitions that one document refers to.
 
     major: the version of OpenAPI, 2 or 3.
-    encode: is applied to each finished schema of a custom kind, for example to serialize it in steps. The
-        default returns the schema unchanged.
+    encode: a generator function that returns a custom kind's schema in the document's format. `gnostic.py`
+        passes one that serializes it to protobuf. The default, for JSON, returns the schema unchanged.
     """
 
     def __init__(self, major: int, encode: Callable[[Json], Steps] = unchanged) -> None:
@@ -268,8 +270,8 @@ class Definitions:
         # is `always_written`).
         has_zero_default = field.plain and field.always_written and "type" in value
         if self.major == 3 and (field.key_default or has_zero_default):
-            # A client that merges lists like the server needs `key_default`: the value of a list-map key that
-            # an item omits. `served_zero` is the JSON value that the API writes for a field that is unset.
+            # `key_default` is the default of a field that identifies a list's items, such as "TCP" for a
+            # port's protocol. Clients need it to merge lists. `served_zero` is the zero value, such as "".
             extra_keys["default"] = field.key_default or served_zero(field)
         return self._extend(value, {**extra_keys, **atomic})
 

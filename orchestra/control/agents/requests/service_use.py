@@ -23,8 +23,8 @@ async def use_service(
 ) -> AsyncGenerator[bytes, None]:
     """Scales a Service's pods up from zero, and keeps them running until the caller closes the generator.
 
-    `service` is namespace/name. Yields one encoded `StreamOutput(opened=True)`, once a pod is ready or the
-    Service's EndpointSlices do not mark it as scaling to zero.
+    `service` is namespace/name. Yields one encoded `StreamOutput(opened=True)` once a pod is ready, or at
+    once if the Service does not use scale-to-zero, which an annotation on its EndpointSlices tells.
 
     Raises: Unavailable when this master stops leading, which sets `use.closed`.
     """

@@ -8,5 +8,6 @@ The context also carries state that is only in the memory of the leader (the con
 the controllers). Each node's agent, the counterpart of the kubelet, keeps a gRPC stream open to the leader.
 The server of those streams fills `liveness` (which agents are connected) and `pod_loads` (CPU and memory
 usage for autoscalers). The pod informer feeds `selector_index` (which selectors match which pods) and
-`pod_bursts` (whether many pods are changing).
+`pod_bursts` (detects mass changes of pods, as in a large rollout, so that controllers write status less
+often).
 """

@@ -6,17 +6,21 @@ which None deletes a record. A "wait" is the record of a back-off after a failur
 server, and ARI is its way to suggest when to renew (RFC 9773). All times are Unix times, and all durations
 are seconds.
 
-`Records` maps a key, such as "wait/host/HOST", to a record. A record was written at `since`, and expires at
-`keep`. `until` is the end of a wait or the time to renew, and `is_demanded` means that the authority has set
-that time, by Retry-After or ARI. A wait has the last error in `text`, and counts the consecutive `failures`.
-`names` are the hosts of an order or, in a host's wait, the IP addresses to which the host has resolved.
+`Records` maps a key, such as "wait/host/HOST", to a `StateRecord`, which has these fields:
+
+- `since`, `keep`: when the record was written, and until when it must be kept.
+- `until`: the end of a wait, or the time to renew.
+- `is_demanded`: whether `until` comes from the authority (Retry-After or ARI), and not from this module.
+- `text`, `failures`: a wait's last error, and its number of consecutive failures.
+- `names`: the hosts of an order or, in a host's wait, the IP addresses to which the host has resolved.
 
 An order is charged to every rate limit that may apply before the authority is contacted. When it ends, the
 charges that did not apply are refunded. So a leader that dies has counted too much, never too little.
 
-The "duplicate limit" is the limit of certificates for exactly the same set of hosts. The `until` of its
-record is when a third of the lifetime of the newest certificate for that set has passed. From then on a
-renewal is "due", and only the limit of failed validations can delay it.
+The "duplicate limit" caps the certificates for exactly the same set of hosts. A renewal is "due" once the
+newest certificate for that set is a third into its lifetime; that time is the `until` of the limit's record.
+By then Let's Encrypt allows another duplicate, so a due renewal is exempt from the limits on orders and
+certificates. The limit on a host's failed validations still applies.
 
 The module `rate_limits` defines that limit, and those of a host's failed validations (`validation_limit`), of
 orders in all and per namespace (`order_limits`), and of certificates per registered domain (`domain_limits`).

@@ -52,8 +52,8 @@ _TUNNELS_TO_GENERALIZE: Final = 3
 _SILENT_SAMPLES_TO_RESET: Final = 4
 # The request to use the tunnel gets no reply, so it is sent this many times.
 _TUNNEL_REQUEST_REPEATS: Final = 3
-# A node that receives nothing soon stops sending too, because its ARP queries fail. So it counts as send-only
-# for this long after that was last observed.
+# A node is "send-only" if its probes arrive here, but it replies to none of ours. Such a node soon stops
+# sending too, because it gets no ARP replies. So the finding is remembered for this long.
 _SEND_ONLY_SECONDS: Final = 600.0
 
 
@@ -69,9 +69,9 @@ class _PathState:
     # does not set this to False, but the diagnosis that follows can.
     is_replying: bool | None = None
     has_ever_replied: bool = False
-    # Whether routine probes have to be AGENT_PING, because the other node's kernel or firewall may ignore
-    # pings. Both that node's agent and its kernel answer an AGENT_PING. Only the kernel answers a
-    # KERNEL_PING.
+    # Whether routine probes are AGENT_PING instead of KERNEL_PING. Both are ICMP echo requests, which the
+    # other node's kernel normally answers. Its agent also answers an AGENT_PING, even if the kernel or a
+    # firewall ignores pings.
     needs_agent_ping: bool = False
     # The path is not diagnosed again before this time.
     next_diagnosis_at: float = 0.0
@@ -95,9 +95,8 @@ class PathChecks:
         self._is_ready = is_ready
         self._on_change = on_change
         self._rng = rng
-        # The arguments are the first of the numbers that match replies to probes, and the handler for another
-        # node's request to use the tunnel.
-        self.prober = PathProber(rng.getrandbits(32), self._use_tunnel)
+        # A token is the sequence number that a probe carries and its reply repeats.
+        self.prober = PathProber(first_token=rng.getrandbits(32), on_tunnel_request=self._use_tunnel)
         # In all of these collections, a path is identified by the pod CIDR that it leads to.
         # The overrides that the routes should have. A path that needs none has no entry.
         self.overrides: dict[IpNetwork, RouteOverride] = {}

@@ -3,9 +3,9 @@
 It runs after the change to the container's root, but before the node's root is unmounted in that namespace.
 
 A missing mount point is created in the container's writable layer, or in the volume `above` it: the last
-mounted volume that contains its path. If its directory is one of the node's and read-only, that directory is
-"mirrored": a small tmpfs covers it, shows each of its entries (by bind mounts; symlinks are copied), and has
-room for mount points.
+mounted volume that contains its path. A container without an image runs on the node's own files, where the
+mount point's parent directory may be read-only. That directory is then "mirrored": it is covered with a small
+writable tmpfs, into which each of its entries is bind-mounted (symlinks are copied).
 
 A `MountSpec` mounts the path `source` at `target`. The source is the volume's directory, `volume`, or a path
 in it. `in_image` means that the container's root is an image and not the node's own files. `follows_host` is
@@ -64,7 +64,7 @@ class _MountedVolume:
 
     @property
     def allows_mount_points(self) -> bool:
-        """Whether it is read-only, but mount points may be created in it, as runc does in a /dev volume."""
+        """Whether this volume is read-only, but may be made writable briefly to create a mount point."""
         mount = self.mount
         is_written_by_agent = mount.kind in _WRITTEN_BY_AGENT and mount.source == mount.volume
         return mount.read_only and (
@@ -182,9 +182,13 @@ def _prepare_mount_point(
 def _replace_key(mount: MountSpec, is_directory: bool, mounted_so_far: Sequence[_MountedVolume]) -> str:
     """Makes room for a mount at a path where a ConfigMap or Secret volume has a key.
 
-    A key is a symlink into the directory behind `..data`, which the volume's next update removes, together
-    with every mount in it. So a file is mounted on the symlink itself, whose path is returned. For any other
-    mount the symlink is replaced by a directory, and the result is "", as it is if there is no such key.
+    The key's file is a symlink into `..data`, whose contents the volume's next update deletes. A mount that
+    followed the symlink would be lost then. So:
+
+    - To mount a file at the key, this returns the symlink's own path as the mount point.
+    - To mount a directory at the key, or anything below it, this replaces the symlink by an empty directory.
+
+    Except in the first case it returns "", and the caller finds or creates the mount point as usual.
     """
     above = next(
         (each for each in reversed(mounted_so_far) if mount.target.startswith(f"{each.mount.target}/")), None
@@ -204,7 +208,11 @@ def _replace_key(mount: MountSpec, is_directory: bool, mounted_so_far: Sequence[
 
 
 def _check_target(path: str, mount: MountSpec) -> None:
-    """Refuses targets at which a volume could redirect later mounts, or keep the node's root mounted."""
+    """Refuses a mount at `/`, and most mounts at or below /proc.
+
+    The node's root is still mounted at `/`, and a volume on top of it would be unmounted in its place. A
+    volume in /proc could fake the /proc/self/fd links through which later volumes are mounted.
+    """
     is_in_proc = f"{path}/".startswith("/proc/") and path.removeprefix("/proc/") not in _IN_PROC
     is_proc_of_node = mount.in_image and mount.kind == "node" and mount.source == path == "/proc"
     if path == "/" or (is_in_proc and not is_proc_of_node):
