@@ -7,13 +7,13 @@ and gives each of its nodes an address in 127.0.0.0/8.
 # A DNS name in every master's TLS certificate. Clients verify it instead of the master's address, which may
 # change.
 CLUSTER_TLS_NAME = "orchestra.cluster"
-# If a node cannot give pods their own IP addresses (it has no "pod network"), its proxy listens for Services
-# at loopback addresses in one block 127.<number>.0.0/16. These are the possible numbers. They avoid 127.0 and
+# On a node that cannot give pods their own IP addresses, pods reach Services through a proxy that listens on
+# loopback addresses in one block 127.<number>.0.0/16. These are the possible numbers. They avoid 127.0 and
 # 127.1, which other programs use, and the addresses of the nodes of `orchestra up`.
 LOOPBACK_BLOCKS = range(128, 255)
-# A master that listens on 127.0.0.1 also listens on this address, which is then the endpoint of the Service
-# `kubernetes`. In a pod, 127.0.0.1 is the pod itself, but this address is routed to the pod's node. No node
-# of `orchestra up` uses it.
+# Pods cannot reach a master at 127.0.0.1, which in a pod is the pod itself. So a master on 127.0.0.1 also
+# listens on this address, and lists it as the endpoint of the Service `kubernetes`. Pods have a route that
+# sends it to their node, although it is a loopback address. No node of `orchestra up` uses it.
 LOCAL_API_HOST = "127.77.255.1"
 # The default ports of a master: one for its API, and one for replication between masters.
 API_PORT = 7070

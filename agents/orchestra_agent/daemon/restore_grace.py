@@ -23,9 +23,8 @@ from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
-# These times count from the restore. Until the first, pods from the backup that have PersistentVolumeClaims
-# do not start, because another node may have newer data. The old endpoints are dropped at the second, and
-# their pods are stopped at the third.
+# The steps of a grace period, in seconds after the restore. Pods that have PersistentVolumeClaims start late,
+# because a volume's newest data may be on another node than the backup says.
 _START_DEFERRED_PODS_S: Final = 10.0
 _DROP_OLD_ENDPOINTS_S: Final = 40.0
 _STOP_OLD_PODS_S: Final = 45.0
@@ -125,11 +124,10 @@ class RestoreGracePeriod:
         # A pod with host ports must stop, because the pods of the backup may need the same ports.
         # `long_running_ports` are the ports of regular containers and sidecars.
         has_host_ports = spec.hostNetwork or any(port.hostPort for port in long_running_ports(spec))
-        # A pod must not run twice if it has PersistentVolumeClaims, or if the annotation
-        # orchestra.dev/at-most-one is in effect for it (`is_fenced`). Such a pod may stay only if its data is
-        # on this node, because its replacement can then start on no other node.
-        # `used_by` names the PersistentVolumes that a pod may have open, and `last_known` has those that are
-        # or were stored on this node.
+        # The control plane may start a replacement for this pod on another node. Running both is unsafe if
+        # the pod has PersistentVolumeClaims, or is "fenced" (limited to one instance, as StatefulSet pods are
+        # by default). Such a pod may stay only if it uses a PersistentVolume that is or was stored on this
+        # node (`last_known`), because its replacement then has to start on this node too.
         has_local_data = bool(self._volumes.used_by(uid) & self._volumes.last_known.keys())
         may_stay = not has_host_ports and (has_local_data or not (is_fenced(pod) or claim_names(pod)))
         is_serving = not self._serving.isdisjoint((uid, *addresses))

@@ -4,10 +4,10 @@ The agent (the node daemon, like the kubelet) calls it in `pods/containers` befo
 It also handles subPath and subPathExpr. A `PodDirectory` gives the paths in the pod's directory on the node.
 Volumes with *generated files* are those that the agent writes: configMap, secret, downwardAPI and projected.
 
-The *spawner* is the container runtime's process. `spawner_root` is the path prefix through which the agent
-sees the spawner's mount namespace. It is "" on a node without Linux namespaces, where nothing can be mounted.
-Programs there find each volume through the environment variable VOLUME_<NAME>. That variable is set on all
-nodes, so that one manifest works everywhere.
+The *spawner* is the container runtime's process, and has its own mount namespace. The agent reaches a path P
+in that namespace as `spawner_root + P`. On a node without Linux namespaces `spawner_root` is "", and nothing
+can be mounted. Programs there find each volume through the environment variable VOLUME_<NAME>. That variable
+is set on all nodes, so that one manifest works everywhere.
 """
 
 import os
@@ -63,8 +63,8 @@ def volume_root(volume: core.Volume, directory: PodDirectory) -> Path:
     if has_generated_files(source) or source.HasField("emptyDir"):
         return directory.volume(volume.name)
     if source.HasField("hostPath"):
-        # If the node's log folder is not /var/log, a hostPath such as /var/log/pods is redirected into that
-        # folder. The pod's own log folder, `directory.logs`, is only used to find it.
+        # A node may keep its pod logs outside /var/log. A hostPath such as /var/log/pods is then redirected
+        # there, so that log shippers still work. The symlink `directory.logs` shows where the logs are.
         return resolve_host_path(directory.logs, Path(source.hostPath.path))
     if is_persistent(volume):
         # The pod's directory has a symlink to each volume that outlives the pod.
@@ -132,7 +132,8 @@ def mounts_of(
                 follows_host=mount.mountPropagation == "HostToContainer",
                 kind=kind,
                 is_bidirectional=mount.mountPropagation == "Bidirectional",
-                # Whether `read_only` also applies to the mounts below the source.
+                # Whether `read_only` also applies to the mounts below the source. It always does for a
+                # container whose root file system is the node's own.
                 is_recursive=not in_image or mount.recursiveReadOnly in ("Enabled", "IfPossible"),
                 options=tuple(mount.bindMountOptions),
             )

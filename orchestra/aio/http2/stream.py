@@ -79,8 +79,8 @@ class Http2Stream:
         self.content_length_left: int | None = None
         # Output that waits for the flow-control windows or the socket. None if there is none.
         self.pending: PendingFrames | None = None
-        # The bytes that count against the memory limit that all connections of a server share: large header
-        # fields, `pending`, and `reader_bytes`.
+        # The memory that this stream uses: `pending`, `reader_bytes`, and the request's headers if they are
+        # large. A server limits the sum over the streams of all its connections (see `MemoryBudget`).
         self.held_bytes = 0
         # The received bytes that the application still buffers.
         self.reader_bytes = 0

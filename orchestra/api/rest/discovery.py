@@ -4,11 +4,9 @@ It serves both formats. Legacy discovery has one document for each group and ver
 (`APIGroupDiscoveryList`) has all resources in the response to /api or /apis. Both include custom kinds, and
 the APIs that an APIService delegates to an extension API server. `assembly.py` calls `add_discovery`.
 
-A route has the handlers of one resource or subresource, and a `name` such as "pods" or "pods/log". Its
-`resource` describes the kind in the path's API version, and `resource.stored` is that kind as the store has
-it. `resource` is None if the route reads and writes no stored objects, as for TokenReviews and "pods/log".
-Its `kind_api_version` is the kind's apiVersion if that differs from the one in the path, and otherwise "".
-`Routes.defined` is a cache of the CustomResourceDefinitions, and `catch_up` waits until it is up to date.
+A `RestRoute` has the handlers of one resource or subresource, such as "pods" or "pods/log" (its `name`).
+`route.resource` describes the kind in the API version of the URL, and `route.resource.stored` describes it as
+it is stored. `route.resource` is None if no stored objects are involved, as for TokenReviews and "pods/log".
 """
 
 import base64
@@ -71,9 +69,10 @@ class _Discovery:
         self._cached_groups: tuple[int, Groups] = -1, {}
 
     async def _groups(self, only_group: str | None = None) -> Groups:
-        """Returns all groups, or only one. Includes every custom kind that any master has established."""
+        """Returns all groups, or only one. Includes the kind of every Established CRD."""
         # The group of a custom kind always contains a dot.
         if only_group is None or "." in only_group:
+            # Waits until this server's cache of CustomResourceDefinitions is up to date.
             await self._routes.defined.catch_up()
         if only_group is not None:
             return group_routes(await self._routes.all(only_group))
@@ -116,8 +115,8 @@ class _Discovery:
             if (name == "") == is_core
         }
         if response_format.as_kind:
-            # The client has asked for aggregated discovery. `fetched` has what the master has downloaded from
-            # each extension API server, where `discovered` is the APIVersionDiscovery or None.
+            # The client has asked for aggregated discovery. `fetched` has the discovery documents that were
+            # downloaded from the extension API servers, by the name of the APIService.
             fetched = {} if is_core else aggregator.documents(services)
             # Waits a limited time for the first download from each newly registered server.
             await wait_for_first_fetch(fetched.values())
@@ -126,7 +125,7 @@ class _Discovery:
                 name: str, version: str, routes: Sequence[RestRoute] | None
             ) -> dict[str, Any]:
                 if routes is None:
-                    # An extension API server serves this version.
+                    # An extension API server serves this version. `discovered` is its APIVersionDiscovery.
                     documents = fetched.get(f"{version}.{name}")
                     if documents is not None and documents.discovered:
                         return documents.discovered
@@ -260,6 +259,7 @@ def _singular(route: RestRoute) -> str:
 
 def _api_resource(route: RestRoute) -> dict[str, Any]:
     """Returns a route as an APIResource of legacy discovery."""
+    # `kind_api_version` is the kind's apiVersion if that differs from the one in the URL, and otherwise "".
     group, _, version = route.kind_api_version.rpartition("/")
     return {
         "name": route.name,

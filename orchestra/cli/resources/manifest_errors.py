@@ -44,9 +44,9 @@ _TYPES = {
     "string": "a string",
     "integer,string": "a whole number or a string",
 }
-# Parts of messages that only follow from another error: the CEL rules were not run, or a field that the scale
-# subresource reads has the wrong type. This module has to recognize violations by their wording, which is
-# Kubernetes' own, because the API sends only a path, a message and a reason for each.
+# A violation whose message contains one of these texts is a side effect of another violation, and is hidden
+# in favor of that one. The first text says that CEL rules were skipped, and the second that a field which the
+# scale subresource reads has the wrong type. The API marks these only by their wording, which is Kubernetes'.
 _CONSEQUENCES = ("some validation rules were not checked", " accessor error: ")
 
 

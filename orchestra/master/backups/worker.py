@@ -26,7 +26,8 @@ async def run_job(job: BackupJob) -> BackupOutcome:
     """Stores a backup, reads it back, restores it as a test, and only then deletes old backups.
 
     The outcome has the stored backup and, if older backups were not deleted, the reason: the new one has a
-    defect, or the deletion failed. Its `left_out` names the data that the master's settings exclude.
+    defect, or the deletion failed. `left_out` tells the user which data the master is configured not to back
+    up, as in "2 volumes (--backup-volumes)".
 
     Raises: OrchestraError, in which case no earlier backup has been deleted.
     """

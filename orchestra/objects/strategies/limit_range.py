@@ -3,8 +3,8 @@
 A LimitRange sets defaults and bounds for the resources of each container, pod and PersistentVolumeClaim in a
 namespace. The base class in `strategy.py` documents each attribute and hook of a strategy.
 
-A violation that is added to `errors.lenient` rejects only writes through Kubernetes' REST API. Writes through
-Orchestra's own gRPC API succeed with a warning, because the earlier release 0.4.0 accepted such objects.
+`errors.lenient` collects violations of the rules that Orchestra 0.4.0 did not check. For compatibility they
+are only warnings in Orchestra's own gRPC API. Kubernetes' REST API rejects them like any other violation.
 """
 
 from collections.abc import Sequence
@@ -83,8 +83,8 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
                 )
             errors.unique(f"{path}.type", item.type, types)
             _validate_quantities(errors, path, item)
-            # The quantities can be compared only if they could all be parsed. So every violation so far must
-            # be one that was added to `errors.lenient`.
+            # Skip the comparison after any violation outside `errors.lenient`, since that may be a quantity
+            # that cannot be parsed.
             if all(each.lenient for each in errors.violations):
                 _validate_ordering(errors, path, item)
 

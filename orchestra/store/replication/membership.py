@@ -301,7 +301,8 @@ def _check_no_change_in_progress(configuration: Configuration) -> None:
 def _check_addresses(members: Membership, member: MemberInfo) -> None:
     for address in member.peer_addresses:
         host, colon, port = address.rpartition(":")
-        # `int` raises for some digits, such as "²", and for very long numbers. That would stop the leader.
+        # `int` raises ValueError for digits such as "²", and for very long numbers. Uncaught, that would
+        # crash the Raft leader.
         is_number = port.isascii() and port.isdigit() and len(port) <= _PORT_DIGITS_MAX
         if not (host and colon and is_number and 0 < int(port) < 65536):
             raise InvalidMember(f"peer address {address!r} is not of the form host:port")

@@ -3,8 +3,8 @@
 This is the only module of the package that an agent (the node's kubelet) without routes imports. The agent
 passes every batch of updates from the master (the control plane) through it, as an `Orders` message. "Routes"
 are the proxy's configuration, which the master derives from Ingresses and Gateway API objects: listening
-ports, host names with their rules, and certificates. The manager's `pieces` are the node's copy of them, and
-`pieces.start_list()` announces that the master's full list follows.
+ports, host names with their rules, and certificates. `IngressManager.pieces` is the node's cache of routes.
+Its `handle` applies updates, and its `start_list` tells it that the master is about to resend all routes.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ class IngressLoader:
     """Passes the master's updates on to an `IngressManager`, which it creates when it is first needed.
 
     context: the agent's settings, the facts of its node, and its container runtime.
-    registry: iterates over the agent's pod workers. Each is the object that runs one pod, its `pod`.
+    registry: iterates over the agent's pod workers. A worker runs one pod, `worker.pod`.
     save_routes: stores the routes on disk, for the next start of the agent.
     outbox: the queue of reports to the master.
     scale_to_zero: the agent's component that wakes workloads which are scaled to zero.

@@ -74,9 +74,9 @@ class LinkSockets:
         """Sends an advertisement to every agent on the link."""
         for payload in advertisements.encode_advertisement(advertisement):
             self.send(arp_ndp.Frame(advertisements.ETHER_TYPE, arp_ndp.BROADCAST, payload))
-            # `blocks` normally has the addresses that the sender holds. PING_BLOCKS instead marks a "ping"
-            # from an agent that holds none. It is sent when a holder reports that it has received no packets
-            # lately, to test whether its interface can still receive. A copy on loopback would not test that.
+            # `blocks` has the addresses that this agent holds. If it is PING_BLOCKS, the agent holds none,
+            # and only wants to test whether another agent's Ethernet interface still receives frames. A copy
+            # over loopback would bypass that interface, so none is sent.
             if advertisement.blocks != PING_BLOCKS:
                 self.send(
                     arp_ndp.Frame(advertisements.ETHER_TYPE, arp_ndp.BROADCAST, self._link_tag + payload),

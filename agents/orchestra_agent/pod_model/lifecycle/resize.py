@@ -173,7 +173,7 @@ def needs_restart(container: core.Container, before: Amounts, after: Amounts) ->
 
 
 def looser_limits(before: ResourceLimits, after: ResourceLimits) -> ResourceLimits:
-    """Returns the higher of each pair of limits, which a pod needs while its containers are being resized."""
+    """Returns the higher of each old and new limit, for the pod's cgroup while its containers are resized."""
 
     def larger(left: int, right: int) -> int:
         # 0 means unlimited.
@@ -222,8 +222,8 @@ def _memory_limit(entries: Amounts | None) -> float:
 def memory_in_use_message(subject: str, limit: int, used: int) -> str:
     """Returns the kubelet's message for a memory limit that is below the current usage.
 
-    `subject` is `pod` or `container "NAME"`. `used` is the working set in bytes. It is omitted if it is below
-    the limit, which happens when the kernel has refused the limit because of the page cache.
+    `subject` is `pod` or `container "NAME"`. `used` is the working set in bytes. The kernel can refuse even a
+    limit above `used`, because of the page cache. The message then does not show `used`.
     """
     message = f"attempting to set {subject} memory limit ({limit}) below current usage"
     return f"cannot decrease memory limits: {message}" + (f" ({used})" if used >= limit else "")

@@ -31,8 +31,8 @@ def container_limits(pod: core.Pod, container: core.Container) -> ResourceLimits
 
 def limits_of_pod(pod: core.Pod, pids: int) -> ResourceLimits:
     """Returns the limits of the pod's cgroup. `pids` limits its processes and threads; 0 means no limit."""
-    # Both are the pod-level values if it has any, or else the peak total of its containers, plus the pod's
-    # overhead. A resource has a limit only if the pod itself or every container limits it.
+    # Each amount comes from `spec.resources`, or else is the largest sum over containers that run at the same
+    # time. `spec.overhead` is added. A resource has a limit only if the pod or every container limits it.
     limits = pod_limits(pod.spec)
     requests = pod_amounts(pod.spec, "requests")
     return ResourceLimits(

@@ -51,7 +51,7 @@ class PodMeter:
         self._last = UsageSnapshot()
         self._history_meter: HistoryMeter | None = None
         self._lock = asyncio.Lock()
-        # The tasks are few: a master sends one request at a time for each detail, and for each set of pods.
+        # The running `_answer` tasks. They need no limit, because a master merges identical requests.
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def read(self) -> UsageSnapshot:
@@ -97,7 +97,7 @@ class PodMeter:
                 # Adds each pod's peak memory usage from its cgroup. `cgroup_folders` returns the directories
                 # that contain the cgroups of all pods.
                 add_peaks(report.pods, await self.runtime.cgroup_folders())
-            # These modules are imported lazily, to keep an agent small that is never asked for them.
+            # These modules are imported on first use, to save memory.
             if request.sockets_of:
                 from orchestra_agent.server.monitoring.listening_sockets import sockets_of
 

@@ -21,6 +21,7 @@ _AUTHORS: Final[Mapping[str, Author]] = {
     "endpointslice": EXEMPT,
     "endpoints": EXEMPT,
     "api-service": EXEMPT,
+    # This one fails a replicated volume over to its copy on another node.
     "volume-copies": EXEMPT,
     # In Kubernetes, the API server or the cluster's installer makes these writes.
     "cluster-ip": API_SERVER,

@@ -11,11 +11,8 @@ A Secret's "status" is the `CertificateStatus` of its certificate, which `status
 `next` is the time of the next renewal or attempt. The "requesters" of a Secret are the Ingresses and Gateways
 that name it.
 
-`Edge` holds what the leader's controllers for Ingresses and Gateways share. Its `secrets.load` returns a
-Secret's certificate, or a sentence that says why it has none. A `RecordStore` is a group of internal records
-in the cluster's store, and its `now` is the Unix time in seconds. An `OrderPlan` says what to do for a
-Secret: `order` has the hosts to get a certificate for now, and if it is empty, `next_at` is when to plan
-again.
+An `OrderPlan` says what to do for a Secret: `order` has the hosts to get a certificate for now. If that is
+empty, `next_at` is when to plan again. Times are Unix times in seconds.
 """
 
 import asyncio
@@ -70,6 +67,7 @@ _POLL_SECONDS: Final = 30
 class CertificateIssuer:
     """Reconciles Secrets. An ACME order runs in a task of its own, so it delays no reconcile.
 
+    edge: the informers, settings and store that all controllers for Ingresses and Gateways share.
     connect: opens a session with the ACME server.
     resolve: looks up the IP addresses of a host name.
     status_changed: called with a Secret whose entry in `statuses` has changed.
@@ -92,7 +90,7 @@ class CertificateIssuer:
         self.informers = (self._secrets,)
         # Remembers this reconciler's writes, so that a reconcile can wait until the informer has seen them.
         self._writes: OwnWrites[SecretKey] = OwnWrites(self._objects)
-        # The namespace that owns each host. "holders" names this group of records in the store.
+        # The namespace that owns each host, persisted in the cluster's store under the name "holders".
         self._owners = RecordStore(self._objects, "holders")
         settings = edge.context.settings.acme
         self._orders = None if settings is None else AcmeOrders(edge, settings, self, connect, resolve)
@@ -178,6 +176,7 @@ class CertificateIssuer:
         secret = self._secrets.get(*key)
         if secret is None:
             return None, None, True
+        # This is the Secret's certificate, or a string that says why it has none.
         checked = self._edge.secrets.load(*key)
         is_managed = certificate_secrets.is_managed(secret)
         issuer = (
@@ -200,7 +199,8 @@ class CertificateIssuer:
         # The oldest requester chooses the issuer.
         requested_issuer = secret_requesters[0].desired.issuer
         issuer = desired_certificates.resolve_issuer(requested_issuer, hosts)
-        # The owners of the hosts, except for wildcards, are recorded even if this Secret gets no certificate.
+        # Record who owns each host now, since the checks below may return early. No wildcard host is recorded
+        # yet, because that requires a certificate for it.
         await self._assign_owners(key[0], hosts, lambda host: False)
         secret, current, is_managed = self._read(key)
         named = tuple(hosts[: desired_certificates.CERTIFICATE_HOSTS_MAX])
@@ -236,8 +236,9 @@ class CertificateIssuer:
             problem = f"no certificate is issued: {error.message:.400}"
             return status._replace(problem=problem), now + _POLL_SECONDS
         if decision.order:
-            # The status of the last attempt stays while the next one runs, unless the hosts or the
-            # certificate have changed. Writing the Secret, or the end of the order, queues the key again.
+            # A new certificate is on its way, and the Secret is reconciled again when it is written or the
+            # order ends. Until then users still see the previous status, with its `problem`. During an ACME
+            # order, that status is replaced if it is out of date in more than `next` and `problem`.
             previous = self.statuses.get(key)
             is_same = previous is not None and (
                 previous._replace(next=status.next, problem=status.problem) == status
@@ -255,9 +256,9 @@ class CertificateIssuer:
     ) -> dict[str, str]:
         """Determines, records and returns the namespace that owns each host.
 
-        The records in memory are updated before the first suspension, so two reconciles cannot give a host to
-        different namespaces. `can_issue` says whether `namespace` will get a certificate for a host that it
-        owns. The owner of a wildcard host is recorded only if that is so.
+        A wildcard host is recorded only if `namespace` owns it and `can_issue(host)` is true, which means
+        that it will get a certificate. The records in memory are updated before this coroutine first yields
+        to the event loop, so two reconciles cannot give a host to different namespaces.
         """
         owners = {host: self._requesters.owner(host, namespace, self._owners) for host in hosts}
         issued = {host for host in hosts if owners[host] == namespace and can_issue(host)}
@@ -274,6 +275,7 @@ class CertificateIssuer:
     ) -> str:
         """Returns why the Secret cannot have a working certificate at all, or ""."""
         if not is_managed:
+            # `load` returns a string only if the Secret has no usable certificate.
             why = self._edge.secrets.load(*key)
             advice = "Orchestra has not made its certificate, so fix or delete it"
             return f"{why.replace('The', 'the', 1)}. {advice}" if isinstance(why, str) else ""

@@ -49,8 +49,7 @@ class ObjectWatch(Generic[ObjectT_co]):
     cache: the watch cache, used whenever the watch is not behind. With None, it always reads the store.
     Iterating raises: Expired when the next revision is compacted; Unavailable.
 
-    Cancelling a read loses no events. The watch holds one batch, and references to the rest of the initial
-    state or of the store's last batch.
+    Cancelling a read loses no events.
     """
 
     def __init__(
@@ -101,7 +100,7 @@ class ObjectWatch(Generic[ObjectT_co]):
 
     @property
     def read_revision(self) -> int:
-        """Like `revision`, but it also advances with the store while there are no events to read."""
+        """Like `revision`, but while catching up it also advances past writes outside the watched keys."""
         return self.revision if self._watch is None or self._changes else self._watch.read_revision
 
     def __aiter__(self) -> Self:
@@ -124,8 +123,7 @@ class ObjectWatch(Generic[ObjectT_co]):
                 self._must_yield = True
             else:
                 batch = cursor.take()
-                # The cursor moves along a linked list of events. The next link's weight is 0 only if there is
-                # no such link yet.
+                # `next_link_weight` is positive if the cache has more events that the cursor has not read.
                 self._must_yield = cursor.next_link_weight > 0
                 if batch is None and not self._must_yield:
                     await cursor.changed()
@@ -141,7 +139,7 @@ class ObjectWatch(Generic[ObjectT_co]):
             await wait_for_revision(self._store, self._revision)
             await self._throttle()
             result = await self._store.range(Range(*object_filter.keys()))
-            # It applies the selectors to many objects, and decodes few of them.
+            # A BulkFilter applies the selectors to a whole list, without decoding most of the objects.
             bulk_filter = BulkFilter(object_filter, self._events.decoder)
             # `everything` means that the key range alone selects the objects.
             selected = result.kvs if object_filter.everything else await bulk_filter.all_selected(result.kvs)

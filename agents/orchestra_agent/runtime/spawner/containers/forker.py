@@ -4,10 +4,10 @@ This is part of the spawner, the process that is the parent of every container. 
 one for the requests of the agent (the node daemon, like the kubelet). `child` has the code that runs after
 the fork. To shorten starts, processes are forked in advance where possible (see `prefork`).
 
-A container runs either an image, or a program of the node on a root made of the node's own files.
-`config["base"]` is "image" in the first case. `NodeRootfs` and `PodRootfs` are the parts of the containers'
-root file systems that are common to the whole node and to one pod. A "group" is a cgroup, named by its path
-below the node's cgroup.
+A container runs either an image (`config["base"]` is "image"), or a program that is installed on the node. In
+the second case its root file system is built from the node's own files. `NodeRootfs` and `PodRootfs` are the
+parts of the containers' root file systems that are common to the whole node and to one pod. A "group" is a
+cgroup, named by its path below the node's cgroup.
 
 A "command" is a probe, a hook or a `kubectl exec`. Each container gets a "tag", a number that identifies its
 processes (see `process_tags`). A "pause process" is an idle PID 1 that keeps a PID namespace alive.
@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.config import ProcessConfig
     from orchestra_agent.runtime.spawner.protocol import OpenRequest, ReceivedExecute
 
-# File descriptors that are reserved for the spawner itself. One start takes seven for a while.
+# File descriptors that the spawner keeps free for itself. Starting a container briefly needs seven.
 _DESCRIPTORS_RESERVED = 24
 _CAP_MKNOD = 1 << 27
 
@@ -58,8 +58,8 @@ _CAP_MKNOD = 1 << 27
 class Forker(Serializable):
     """Owns the node's root file system, PID namespaces and cgroups. It never waits for a container."""
 
-    # How this object is handed over at an upgrade of the spawner (see `state`): the attributes that are left
-    # out, and the stored name of each attribute that is not stored under its own.
+    # The spawner upgrades itself by execve, and passes this object to the new version in serialized form.
+    # TRANSIENT attributes are not serialized. STATE_FIELDS has the serialized names of renamed attributes.
     TRANSIENT = ("guard", "preforked", "spare_namespaces", "unstarted")
     STATE_FIELDS: ClassVar = {"node_rootfs": "ground", "pid_namespaces": "pids", "cgroups": "groups"}
 
@@ -95,13 +95,12 @@ class Forker(Serializable):
 
     def resume(self) -> None:
         """Finishes the setup, both in a new spawner and after the state of another version was loaded."""
-        # Puts a value derived from `_node_tag` into RLIMIT_LOCKS, which identifies this process as the
-        # spawner.
+        # Labels this process as the node's spawner. The label is kept in RLIMIT_LOCKS, which Linux ignores.
         process_tags.mark_spawner(self._node_tag)
         if self.node_rootfs is not None:
             # Creates the overlay layer with the mount points that an image may lack.
             self.node_rootfs.prepare_images()
-            # Creates an empty network namespace for pause processes.
+            # Pause processes get an empty network namespace, or /proc/1/net would show the node's network.
             self.pid_namespaces.hide_network()
         # The version is 0 if no usable cgroups have been found.
         if not self.cgroups.version:
@@ -146,8 +145,9 @@ class Forker(Serializable):
     def open_sandbox(self, request: OpenRequest) -> Sandbox:
         """Creates a pod's cgroup, tmpfs volumes and namespaces. Raises: OSError."""
         sandbox = Sandbox(request["pod"])
-        # A pod that must never run twice is "leased". It is killed when the node's lease expires, which is
-        # the control plane's promise not to start the node's pods elsewhere for some time.
+        # "leased" is set for a pod with the annotation orchestra.dev/at-most-one: "true". If the control
+        # plane stops confirming the node's heartbeats, the spawner kills such a pod before it is replaced on
+        # another node (see `lease.py`).
         sandbox.leased = request["leased"]
         self.cgroups.make(sandbox.pod, request["limits"])
         if self.node_rootfs is None:
@@ -304,14 +304,14 @@ class Forker(Serializable):
             return
         group = cgroups.group_of(config["container"])
         rules = device_rules.rules_of(security["devices"], config["mounts"])
-        # A container that neither manages cgroups nor must be kept from seeing the node's may share one
-        # cgroup of the v1 devices controller with other containers.
+        # In cgroup v1, containers of images may share one cgroup of the devices controller. The exceptions
+        # are those with CAP_SYS_ADMIN, and those whose Kubernetes namespace enforces Pod Security.
         may_share = config["base"] == "image" and cgroup_view.may_share_groups(security)
         if not self.cgroups.deny_devices(group, rules, may_share=may_share):
             # No cgroup enforces the rules, so the container must not get device files: it cannot create any,
             # and cannot use those that an image has, or that a pod has created in a volume on another node.
             security["capabilities"] &= ~_CAP_MKNOD
-            # This mounts the image and the volumes with nodev.
+            # If the spawner is root on the host, the image and the volumes are mounted with nodev.
             config["no_devices_in_volumes"] = syscalls.is_host_root()
 
     def _start_preforked(
@@ -376,16 +376,17 @@ class Forker(Serializable):
             if not self.unstarted:
                 self.spare_namespaces.make()
             if self._can_prefork(node):
-                # With `has_time`, no container is about to start, so page faults are taken in advance too.
+                # With `has_time`, the copy-on-write page faults that follow a fork are triggered now, so that
+                # they do not delay the next start.
                 self.preforked.fork(self.pid_namespaces, node, has_time=not self.unstarted)
             else:
                 # Starts only a pause process.
                 self.pid_namespaces.keep_spare()
 
     def _can_prefork(self, node: NodeRootfs) -> bool:
-        # The node needs a working overlay of its root, with the layer that hides its /tmp, /run and /dev.
-        # If clone3 starts processes directly in their cgroups, a process cannot be forked before its cgroup
-        # exists, so none is forked in advance.
+        # Preforking needs a working overlayfs mount of the node's root, and the "node layer": an overlay
+        # layer that hides the node's /tmp, /run and /dev from containers. With `can_fork_into`, clone3 starts
+        # each process directly in its cgroup, which does not exist in advance.
         return bool(node.overlay_options and node.has_node_layer and not self.cgroups.can_fork_into)
 
     def undo_preparation(self) -> None:
@@ -394,7 +395,7 @@ class Forker(Serializable):
         self.spare_namespaces.close()
         self.guard.end()
         if self.node_rootfs is not None:
-            # Stops the propagation of new mounts, which only the preforked processes needed.
+            # Undoes the shared mount propagation through which preforked processes saw later mounts.
             self.node_rootfs.stop_sharing()
 
     # -- commands in containers ------------------------------------------------------------------
