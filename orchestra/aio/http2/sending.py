@@ -90,7 +90,8 @@ class Sender:
         if not self._paused:
             if self.ready_streams and not out:
                 self.send_pending()
-            # This is reset after sending, so that the next WINDOW_UPDATE produces output at once.
+            # Refill this allowance only after `send_pending`, which may use it up. Otherwise a WINDOW_UPDATE
+            # that arrives before the next `take_output()` could not send any of the queued data.
             self._flush_bytes_left = self._limits.flush_bytes
         data = b"".join(out)
         out.clear()
@@ -139,6 +140,7 @@ class Sender:
         change, self._initial_send_window = size - self._initial_send_window, size
         if not change:
             return
+        # The loop below takes time for each stream, so limit how often a peer can trigger it.
         self._overhead.charge(len(self.streams) // 8)
         for stream in self.streams.values():
             stream.send_window += change
@@ -347,9 +349,9 @@ class Sender:
             pending[0] = (data[size:], flags)
             self.output += (HEADER.pack(size << 8, 0, stream.id), data[:size])
             if size < SMALL_DATA_FRAME_BYTES:
-                # A peer whose small window forces such short frames causes extra work. `charge` is not called
-                # here, because it could raise an error that only the parser of received frames handles. The
-                # next call of `charge` finds the raised level.
+                # Count such a short frame as overhead, since a peer can force many of them with a tiny
+                # window. `charge` could raise ConnectionFailure, which is caught only while input is parsed.
+                # So this only adds the cost, and the next `charge` checks the limit.
                 self._overhead.level += FRAME_COST
             return
         pending.popleft()

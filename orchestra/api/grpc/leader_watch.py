@@ -1,8 +1,8 @@
-"""Notifies the calls of node agents when another master becomes the leader.
+"""Tells the gRPC handlers that serve node agents when another master (API server) becomes the leader.
 
-Only the leading master can serve an agent's session (its long-lived stream). `agent_service.py` uses this
-module to let agents wait while no leader is known, as during an election, and to end the sessions that it
-relays to a former leader.
+Each agent has a session, a long-lived stream, which only the leader can serve. Another master may proxy it to
+the leader. `agent_service.py` uses this module to let agents wait while no leader is known, as during an
+election, and to close the proxied sessions after the leader has changed.
 """
 
 import asyncio

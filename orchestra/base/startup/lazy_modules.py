@@ -17,7 +17,10 @@ _STANDARD_MODULES = ("calendar", "hashlib", "locale", "shlex", "stringprep", "te
 
 
 def defer_standard_modules() -> None:
-    """Saves 3 % of an agent's start. Only a program's entry point may call this."""
+    """Defers `_STANDARD_MODULES`, which shortens an agent's startup time by 3 %.
+
+    This affects the whole process, so only a program's entry point may call it.
+    """
     for name in _STANDARD_MODULES:
         spec = None if name in sys.modules else find_spec(name)
         if spec is not None:
@@ -27,8 +30,8 @@ def defer_standard_modules() -> None:
 def defer_aiohttp_client() -> None:
     """Lets a master import aiohttp's server, `aiohttp.web`, without running `aiohttp/__init__.py`.
 
-    That file imports the client, which loads all of the machine's CA certificates. This would be almost half
-    of the time of a master's first HTTP/1 request, and most masters never use the client.
+    That file imports the client, which most masters never use, and which loads all of the machine's CA
+    certificates. A master imports aiohttp at its first HTTP/1 request, which would take almost twice as long.
     """
     spec = None if "aiohttp" in sys.modules else find_spec("aiohttp")
     if spec is None or spec.origin is None:

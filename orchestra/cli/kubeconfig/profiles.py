@@ -33,8 +33,8 @@ class Profile(NamedTuple):
     token: str = ""
     certificate: str = ""
     key: str = ""
-    # The forwarder's own serving certificate and key, only for an insecure cluster. Its masters have no TLS,
-    # but clients run a plugin only for a server with TLS.
+    # The certificate and key with which the forwarder serves TLS, if the masters serve only plain HTTP. They
+    # are needed because kubectl runs a credential plugin only for an https:// server.
     own_certificate: str = ""
     own_key: str = ""
 

@@ -43,11 +43,11 @@ class SchedulerCache:
         self.view = ClusterView()
         # The algorithm that chooses a node for a pod. The seed varies how it breaks ties.
         self.cycle = SchedulingCycle(self.view, seed=clock.monotonic_ns() & 0xFFFFFFFF)
-        # The pending pods. Its `retry_unschedulable` retries, after their back-off, the pods that fit no node
-        # and whose placement involves volumes, a NetworkPolicy or preemption. The others that fit no node are
-        # retried only when `self.unschedulable` asks for it.
+        # The pending pods, including the unschedulable ones.
         self.queue = SchedulingQueue()
         # Groups pods that fit no node by shape, and checks after a change whether a group fits a node now.
+        # That check cannot account for volumes, NetworkPolicies or preemption. So pods that depend on these
+        # are also retried after every change that might help them, by `queue.retry_unschedulable`.
         self.unschedulable = UnschedulablePods(self.cycle, clock.monotonic_ns)
         # The uid of each pod, by its key.
         self.uids: dict[str, str] = {}
@@ -59,8 +59,9 @@ class SchedulerCache:
         # The uids of the pods that cannot be bound yet, and for which the Binder is making other writes: it
         # evicts their victims, requests their volumes, or reports them as unschedulable.
         self.preparing: set[str] = set()
-        # By uid, the node on which a pod was reserved before its current scheduling attempt. An attempt that
-        # pauses to yield to the event loop finds that node here again, and keeps it if the pod still fits.
+        # By uid, the node on which a pod was reserved before its current scheduling attempt. An attempt first
+        # releases the reservation, and may then be interrupted because it takes too long. This remembers the
+        # node for the next attempt, which chooses it again if the pod still fits there.
         self.previous_nodes: dict[str, str] = {}
         self._has_node_changed = False
 
@@ -91,8 +92,8 @@ class SchedulerCache:
             if fits:
                 self.queue.retry(key)
             else:
-                # This retry waits for the pod's back-off. It serves, for example, to update the explanation
-                # of why the pod is unschedulable.
+                # The pod still fits no node. A retry after its back-off updates the reasons that its
+                # PodScheduled condition gives.
                 self.queue.retry_soon(key, now_ns)
 
     def dequeue(self, key: str) -> None:

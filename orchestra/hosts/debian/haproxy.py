@@ -34,8 +34,8 @@ _UPDATE_CHECK_SECONDS: Final = 24 * 3600
 _PACKAGES: Final = ("haproxy", "base-files")
 # The first file in the .tar.gz. It lists the name, version and hash of each Debian package that was packed.
 _PACKAGE_LIST_PATH: Final = "licenses/packages.txt"
-# Maps a pattern for paths in Debian's packages to the path in the .tar.gz. Other files are left out. The
-# loader is renamed to "haproxy", because it gives the process the name that `top` and `ss` show.
+# Maps a pattern for paths in Debian's packages to the path in the .tar.gz. Other files are left out.
+# The dynamic loader is renamed to "haproxy", because `top` and `ss` show its file name as the process name.
 _TARGET_PATHS: Final = {
     r"usr/sbin/haproxy": "libexec/haproxy",
     r"usr/lib/[\w-]+-linux-\w+/ld-[\w.-]+": "lib/haproxy",
@@ -123,8 +123,8 @@ def unpack(packed: PackedHAProxy, folder: Path) -> None:
 
 def _cache_path(arch: str, workspace: BuildWorkspace, archive: DebianArchive) -> Path:
     """Returns the path of an architecture's packed HAProxy in the cache."""
-    # The cache entry is a folder, because `workspace.cache_path` marks an entry as used by updating its
-    # modification time. The modification time of the file inside records the last check for updates.
+    # The file's modification time records the last check for updates. `workspace.cache_path` touches the path
+    # that it returns, which would overwrite that time. So that path is a folder, with the file inside.
     return (
         workspace.cache_path("haproxies", (arch, archive.url, _LAUNCHER_SCRIPT, _TARGET_PATHS))
         / "haproxy.tar.gz"

@@ -48,7 +48,7 @@ def logins_in(config: bytes, host: str, repository: str) -> list[Login]:
 
     Raises: FormatError.
     """
-    # `load_object` parses a JSON object of limited size. Its error messages call the file "it".
+    # `load_object` parses JSON. "it" is the subject of its error messages, as in "it is larger than ...".
     document = load_object(config, "it", _BYTES_MAX)
     entries = member(document, "auths", dict) or document
     keys = [key for key in entries if _matches(key, canonical_host(host), repository)]

@@ -29,8 +29,8 @@ def claim_key(claim: storage.PersistentVolumeClaim) -> str:
 def claim_keys(pod: core.Pod) -> list[str]:
     """Returns the keys of the claims that a pod uses.
 
-    A mirror pod has none: its node writes that pod, and must not gain access to claims in this way.
-    `mirrored_hash` returns the hash of a mirror pod's static pod, and "" for any other pod.
+    The list is empty for a mirror pod, which `mirrored_hash` detects. A node creates its mirror pods itself,
+    and could otherwise gain access to any claim by naming it in such a pod.
     """
     return [f"{pod.metadata.namespace}/{name}" for name in volumes.claim_names(pod) if not mirrored_hash(pod)]
 

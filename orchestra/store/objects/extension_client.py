@@ -75,7 +75,7 @@ class FailureCause(Enum):
     NO_ENDPOINTS = auto()
     # The Service's workload is scaled to zero, and a routine call does not wake it.
     ASLEEP = auto()
-    # The agent of the pod's node is not connected, or no master is the leader, to which the agents connect.
+    # The agent of the pod's node is not connected to the leading master, or no master has been elected.
     NO_AGENT = auto()
     # The name does not resolve, nothing listens, or the connection has ended early.
     REFUSED = auto()

@@ -21,8 +21,8 @@ class Topology:
         self.cluster = wire.ClusterNetwork()
         # The address and ranges of each node, by the node's name.
         self.nodes: dict[str, wire.NodeNetwork] = {}
-        # The nodes that are ready and whose agents answer other nodes' connectivity probes, as the flag
-        # `NodeNetwork.is_awake` says. `dump` leaves this out, because it would soon be out of date.
+        # The nodes with the flag `is_awake`: they are Ready, and are expected to answer when this node tests
+        # its connection to them. `dump` leaves this out, because it would soon be out of date.
         self.ready_nodes: set[str] = set()
         # The updates of a snapshot that is not complete yet; None outside of a snapshot.
         self._snapshot: list[wire.Order] | None = None
@@ -100,8 +100,8 @@ class Topology:
             node_cidr = ip_network(text, strict=False)
             cluster_cidrs = map(ip_network, self.cluster.pod_cidrs)
             cluster_cidr = next((each for each in cluster_cidrs if node_cidr[0] in each), None)
-            # Three addresses of the CIDR are reserved: one to which the agent sends a test packet through the
-            # node's firewall, one for the gateway, and one for the ingress proxy. Pods need some more.
+            # Three addresses of the CIDR are reserved: for the gateway, for the ingress proxy, and for
+            # testing whether the machine's firewall drops packets from pods. Pods need some more.
             if cluster_cidr is None or node_cidr.num_addresses < 8:
                 raise ValueError(
                     f"the node's range {node_cidr} is too small, or no part of the cluster's --pod-cidr"

@@ -39,7 +39,7 @@ class NodePortDetours:
 
     def node_of(self, host: str) -> str | None:
         """Returns the address of the node whose pod CIDR contains `host`, or None if no detour is needed."""
-        # A node's own address may lie in a pod CIDR. Such an overlap is one reason to have no pod network.
+        # The cluster's pod CIDR may overlap the machines' network, so a node's address can look like a pod's.
         if host in self._node_addresses:
             return None
         try:

@@ -62,8 +62,8 @@ class LoopbackExemptions:
         """Updates the exemptions from the listening sockets. `rules` writes them to the kernel soon after."""
         sockets = await asyncio.to_thread(listening_sockets) if self._host_ports else ()
         published = {port for ports in self._host_ports.values() for port in ports}
-        # A target says where a frontend's connections go. One of the rank EXEMPT leaves them untranslated,
-        # and takes precedence over a hostPort's target for the same frontend.
+        # A NatTarget says where a frontend's connections go. `Rank.EXEMPT` leaves them untranslated, and wins
+        # over a hostPort with the same address, protocol and port.
         exempt = {
             frontend: NatTarget(Rank.EXEMPT)
             for frontend in filter(None, map(_loopback_frontend, sockets))
@@ -71,8 +71,8 @@ class LoopbackExemptions:
         }
         if exempt != self._exempt:
             self._exempt = exempt
-            # This replaces the set of frontends named "loopback". The callback gets the node's address
-            # ranges. Without an IPv4 range, nothing needs an exemption.
+            # This replaces the previous exemptions, which were set under the same name. `layout.family(4)` is
+            # None if the node's pods have no IPv4 addresses, and then no hostPort applies to 127.0.0.0/8.
             self._rules.set_extra_frontends("loopback", lambda layout: exempt if layout.family(4) else {})
 
 

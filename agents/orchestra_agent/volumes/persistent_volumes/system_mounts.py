@@ -1,7 +1,8 @@
 """Mounts NFS exports and block devices for `pod_claims.py`, with the system's `mount` and `mkfs` programs.
 
-The mounts are in the mount namespace of the spawner (the node's container runtime), and outside of pods'
-directories. So they end with the spawner, and removing a directory of the node can never delete their files.
+The mounts exist in the mount namespace of the spawner (the node's container runtime), and end with it. Their
+mount points are outside the directories in which the agent keeps each pod's files. So when the agent deletes
+such a directory recursively, it cannot delete the data on an NFS server or a device.
 """
 
 import os

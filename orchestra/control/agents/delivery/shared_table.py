@@ -3,18 +3,19 @@
 An *agent* is the daemon on each node, and a *master* is a control plane server. Each agent has a *session* (a
 stream) with the *leader*, the master that runs the controllers.
 
-The rate limiter in `rounds.py` writes to the table, and the send queue of each session reads from it the
-changes that its agent lacks. An *update* is an object or its removal, encoded for agents. A change costs the
-same with any number of agents: it is recorded once, and replaces an earlier change of the same object. `seal`
-closes the changes so far into a *chunk*, and advances the table's *position*. An agent's position is that of
-the last chunk it was sent.
+`rounds.py` records changes in the table, and the send queue of each session reads from it the changes that
+its agent lacks. An *update* is an object or its removal, encoded for agents. A change costs the same with any
+number of agents: it is recorded once, and replaces an earlier change of the same object. `seal` closes the
+changes so far into a *chunk*, and advances the table's *position*. An agent's position is that of the last
+chunk it was sent.
 
-An agent presents its position to the leader of its next session as a *bookmark*, which any master can read. A
-bookmark has a store revision, from which a master finds the newer objects and removals. It also has a digest
-of the objects, for a master that has not been watching the store since that revision.
+An agent that reconnects, perhaps to a new leader, sends its position as a *bookmark*. The bookmark has a
+store revision, so that the leader can send only the later changes. It also has a digest of the agent's
+objects. If that equals the table's digest, the agent is up to date, whatever its revision.
 
-A pod must not reach its node before the changed Services of its namespace. So unsealed changes can be sent
-early, as *previews*. The *scope* of a change names the pods that it must precede: a namespace, or ALL_PODS.
+A pod gets environment variables for the Services of its namespace, so their changes must reach a node before
+the pod does. Such changes can be sent before they are sealed, as *previews*. The *scope* of a change is the
+namespace of the pods that it must precede, or ALL_PODS.
 """
 
 from collections import OrderedDict, deque
@@ -24,8 +25,9 @@ from typing import Final, NamedTuple
 
 from orchestra.control.agents.delivery.shared_chunks import Chunk, SharedEntry, TablePosition
 
-# The revision given to image tags and to the cluster's network settings, which have no resourceVersion. It is
-# newer than any bookmark, so they are sent in every new session. The digest does not cover them.
+# The revision given to shared objects without a resourceVersion: the cluster's network settings, and the tags
+# of the images in the built-in registry. It is newer than any bookmark, so they are sent in every new
+# session. The digest does not cover them.
 ALWAYS_NEW: Final = 1 << 62
 # The scope of an object that must precede the pods of all namespaces.
 ALL_PODS: Final = ""
@@ -127,9 +129,8 @@ class SharedTable:
     def seal(self, revision: int, drain_version: int) -> None:
         """Closes the changes so far into a chunk. The arguments become fields of the new `TablePosition`.
 
-        The changes include everything up to the store's `revision`. They also include every removal of a
-        ready endpoint up to `drain_version`, a counter of EndpointSlice changes. With it, `feeds/drains.py`
-        delays the stop of a deleted pod until no agent routes connections to that pod.
+        The changes must include everything up to the store's `revision`. `drain_version` is only passed on to
+        `feeds/drains.py`, which uses it to tell which EndpointSlice changes an agent has received.
         """
         # For each changed object: its previous entry, if any, and its new entry.
         changes: list[tuple[SharedEntry | None, SharedEntry]] = []

@@ -2,10 +2,10 @@
 
 A pod's *load* is its CPU and memory usage, and a *window* is the time over which the CPU usage is averaged.
 An agent (the node daemon) reports on its own initiative a pod whose load has *risen* sharply, or that is
-*fresh* (measured for the first time). But load moves between pods: a new value of one pod beside older values
-of the others would count the moved load twice, and the autoscaler would add needless pods. So such a report
-triggers a *resample*, which queries all pods of the autoscaler, and stores the answers together.
-`loads.LoadFeed` passes every report through this module. A *key* identifies an autoscaler.
+*fresh* (measured for the first time). But if requests have shifted from pod A to pod B, then B's new value
+and A's old value both include them, and the autoscaler would add needless pods. So such a report triggers a
+*resample*, which queries all pods of the autoscaler, and stores the answers together. `loads.LoadFeed` passes
+every report through this module. A *key* identifies an autoscaler.
 """
 
 import asyncio
@@ -23,9 +23,9 @@ from orchestra.pb import agent_v1_pb2 as agent
 
 # How long a resample waits for answers. The pods of a slower node keep their older values until it answers.
 ANSWER_SECONDS: Final = 0.5
-# An agent answers from its last sample, which may be this old. So the nodes whose reports have not triggered
-# the resample are asked for a window that is shorter by this time. It then begins no earlier than the window
-# of the pod that has risen.
+# The window in an agent's answer ends at its last measurement, which may be this old. So the window could
+# begin this much earlier than that of the triggering report, and include load that has since moved. To
+# prevent that, all nodes except the triggering ones are asked for a window that is shorter by this time.
 SAMPLE_MS: Final = 500
 # The pause after a resample: a fixed part, and a part for each pod. Without it, a rollout of many pods would
 # cause resamples all the time.
@@ -139,7 +139,7 @@ class LoadResampler:
         for node, answer in resample.answers.items():
             # An answer is dropped if its agent has disconnected or reconnected since the query.
             if self._sessions.get(node) is asked[node]:
-                # The answer replaces the report that caused the resample, so it lists the same pods as risen.
-                # `PodLoads` notifies the autoscalers that measure a pod which is listed as risen.
+                # `PodLoads` notifies the autoscalers of the pods that a report lists as risen. It never saw
+                # the triggering report's list, because `record_report` removed it, so restore it here.
                 answer.risen[:] = request.risen.get(node, ())
                 self._loads.record_report(node, answer)

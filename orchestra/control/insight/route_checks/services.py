@@ -7,11 +7,11 @@ only to find the cause of a fault. The `SocketCache` has the ports on which pods
 nodes' agents.
 
 Each result is an `Observation`, whose state is BAD (requests fail), BUSY (a warning, or something still in
-progress), IDLE (inactive on purpose) or WELL. Only `orchestra why` and the dashboard's "Why?" show a "minor"
-observation. An observation also has the RBAC permissions that a user needs to see it, and `listing` returns
-the permission to list a kind. Its `cause` lets callers treat some faults as less severe. The `health` of a
-pod is a state of the same kind, with a short `status` text. For GRACE_NS after a change, something that is
-missing counts as in progress, and not as a fault.
+progress), IDLE (inactive on purpose) or WELL. A pod's `Health` uses these states too. A BUSY observation is
+"minor" if it is harmless or will probably go away, and is then shown only to a user who asks about that
+object. An observation also has the RBAC permissions that a user needs to see it, and `listing` returns the
+permission to list a kind. For GRACE_NS after a change, something that is missing counts as in progress, and
+not as a fault.
 
 A workload "sleeps" if Orchestra has scaled it to zero because it was unused. The next connection then scales
 it up again, to its `waking_replicas`. "The proxy" is the nodes' HTTP proxy for Ingresses and Gateways. A
@@ -113,7 +113,6 @@ class ServiceChecks:
 
     def __init__(self, sources: InsightSources, sockets: SocketCache, now_ns: int) -> None:
         self._sources = sources
-        # The hub holds the agents' connections to this master, and this master's informers.
         self._informers = sources.hub.informers
         self._sockets = sockets
         self._policies = ProxyPolicies(sources)
@@ -139,7 +138,8 @@ class ServiceChecks:
             # `selections` is an index of the pods that each label selector matches.
             names = self._sources.selections.names(namespace, selector_from_map(service.spec.selector))
             for name in list(islice(names, _PODS_MAX)):
-                # Let other tasks run if API responses have used up their share of this event loop iteration.
+                # Lets other tasks run if the time budget of this event loop iteration is spent.
+                # `for_response` selects a budget that is not shared with the controllers.
                 await yield_if_due(for_response=True)
                 if (pod := self._informers.find(kinds.POD, namespace, name)) is not None:
                     pods.append((pod, health.of_pod(pod, self._now_ns)))
@@ -361,7 +361,7 @@ class ServiceChecks:
         # `candidates` may include workloads that do not match, so the selector is checked again below.
         for each in index.candidates(namespace, selector)[:_PODS_MAX]:
             await yield_if_due(for_response=True)
-            # `workload` is the kind of the named object, if that is a built-in workload.
+            # `each.workload` is the object's Kind, such as DEPLOYMENT. This check only narrows its type.
             if not each.workload:
                 continue
             found = self._informers.find(

@@ -34,7 +34,7 @@ from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.objects.pods.admission.priorities import USER_PRIORITY_MAX
 from orchestra.pb import core
 
-# Advice is searched for at most this many nodes, each the nearest of a group with the same kinds of reasons.
+# The search for advice considers at most this many nodes; see `SchedulingExplanation.nearest`.
 _NEAREST_MAX: Final = 5
 
 
@@ -67,11 +67,13 @@ class SchedulingExplanation:
     holds: Sequence[RejectionReason]
     # First the nodes that fit, by descending score. Then the others, the nearest first.
     nodes: Sequence[NodeExplanation]
-    # For a DaemonSet: the nodes that do not fit its pod template and get no pod, unless they are in `nodes`.
+    # For a DaemonSet: the nodes that get no pod because the pod template does not fit them. None of them is
+    # also in `nodes`, which has only the node that `pod` is meant for.
     others: Sequence[NodeExplanation] = ()
     # For a pod that fits nowhere, a sentence on whether preemption would help.
     preemption: str = ""
-    # By resource that the nearest nodes lack, the measured usage of the subject's running pods.
+    # The measured usage of the subject's running pods, for each resource of which a nearest node has too
+    # little, such as "cpu".
     uses: dict[str, MeasuredUsage] = field(default_factory=dict)
     advice: Sequence[Advice] = ()
     # Whether the search for advice stopped at its work limit, and so may have missed a smaller change.
@@ -79,7 +81,10 @@ class SchedulingExplanation:
 
     @property
     def nearest(self) -> dict[str, Sequence[RejectionReason]]:
-        """The reasons of the nodes that are nearest to fitting, one node for each combination of reasons."""
+        """The rejection reasons, by node name, of the nodes that come closest to fitting the pod.
+
+        Of several nodes that fail in the same way, such as for lack of CPU, only the closest is included.
+        """
         firsts: dict[object, NodeExplanation] = {}
         for node in self.nodes:
             firsts.setdefault(node.similarity_key if node.reasons else (), node)
@@ -113,7 +118,7 @@ def examine(model: SimulatedCluster, subject: SchedulingSubject, uid: str = "") 
             # pod would go if it were scheduled again.
             model.set_pod(pod.metadata.uid, pod)
         else:
-            # Simulates the steps before this pod's turn, and stops before it would be scheduled.
+            # Places the subject's pods that come before this one, so that they occupy their nodes.
             simulate(model, subject, until=pod)
         # `obstacle` is why the pod's PersistentVolumeClaims allow no node at all, or "".
         shape, obstacle = model.shape(without_node(pod))
@@ -177,8 +182,8 @@ def _explain_preemption(
     model: SimulatedCluster, subject: SchedulingSubject, pod: core.Pod, shape: PodShape
 ) -> str:
     priority = pod.spec.priority
-    # Tries the pod's own priority, and then the highest that a user's PriorityClass can have. A higher
-    # priority would apply to all replicas, so they could not preempt each other.
+    # Tries the pod's own priority, and then the highest that a user's PriorityClass can have. The second try
+    # spares the subject's other pods, because raising the workload's priority would raise theirs too.
     replicas = {each.metadata.uid for each in (*subject.placed, *subject.waiting, *subject.outdated)}
     found = preempt(model, pod, shape, priority) or preempt(
         model, pod, shape, USER_PRIORITY_MAX, spared=replicas

@@ -3,13 +3,13 @@
 `validate_pod_spec` calls the sibling modules for containers, volumes, affinity and so on, and checks the
 remaining fields itself. Source: Kubernetes' ValidatePodSpec.
 
-A violation that is added to `errors.lenient` rejects only writes through Kubernetes' REST API. Writes by
-Orchestra's controllers or through its own gRPC API succeed, and a gRPC client gets a warning, because the
-earlier release 0.4.0 accepted such objects.
+`errors.lenient` collects violations of rules that Orchestra 0.4.0 did not enforce. Kubernetes' REST API
+rejects an object with such a violation. For compatibility, Orchestra's own gRPC API accepts it with a
+warning, and Orchestra's controllers may write it too.
 
-`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
-`errors.one_of` also accepts "", unless it is called with `optional=False`. `ip_problem` and the functions in
-`names` are syntax checks, which return an error message or None.
+`errors.with_kubernetes_path(ours, theirs)` is for errors that Kubernetes reports at another field path than
+we do: REST clients see `theirs`. `errors.one_of` also accepts "", unless it is called with `optional=False`.
+`ip_problem` and the functions in `names` are syntax checks, which return an error message or None.
 """
 
 from collections.abc import Mapping

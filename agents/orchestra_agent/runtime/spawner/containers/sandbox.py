@@ -41,8 +41,9 @@ class Sandbox(Serializable):
         self.tmpfs: list[str] = []
         # The directories of the volumes in which mounts propagate between its containers.
         self.shared_volumes: list[str] = []
-        # Whether the pod must never run at the same time as its replacement. It is then killed when the
-        # node's lease, a time-limited permission from the control plane, expires (see `lease.py`).
+        # Whether the pod is killed when the node's lease expires, as after losing contact with the control
+        # plane. This keeps a StatefulSet's pod, for example, from running at the same time as its replacement
+        # on another node. See `server/lease.py`.
         self.leased = False
         # Whether the lease has expired for this pod. No container may then start in this sandbox.
         self.lease_over = False

@@ -145,8 +145,8 @@ def _has_value_changed(metric: v2.MetricSpec, old: v2.MetricStatus, new: v2.Metr
     if not after.HasField("averageUtilization"):
         target = parse_quantity(getattr(source.target, field).string).milli()
         return not is_slight and abs(new_milli - old_milli) > _NOISE_SHARE * max(target, abs(old_milli))
-    # After a change of the pods' requests, the same usage is a different utilization. So the change is slight
-    # only if the utilization has stayed proportional to the usage, apart from rounding.
+    # Utilization is usage divided by requests, so it also changes when the pods' requests do. That is not
+    # noise. This tests that the requests are unchanged: utilization / usage is as before, up to rounding.
     is_slight &= (
         abs(after.averageUtilization * old_milli - before.averageUtilization * new_milli)
         <= old_milli + new_milli
