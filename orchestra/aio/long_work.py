@@ -39,9 +39,10 @@ class LongStepPacer:
 
 
 class FlowAccount:
-    """The current request's handle to the code for API Priority and Fairness, which subclasses this class.
+    """Lets the code that serves a request report to API Priority and Fairness (APF).
 
-    This base class does nothing, and stands for work that has no limits.
+    `flow_control.py` implements the methods in a subclass. This base class does nothing, and is used for work
+    that APF does not limit.
     """
 
     __slots__ = ()
@@ -52,13 +53,13 @@ class FlowAccount:
         return None
 
     def release_seat(self) -> None:
-        """Permanently frees the concurrency seat, before the request waits for a webhook or the like."""
+        """Stops counting the request against APF's concurrency limit. Call it before a long wait."""
 
     def charge(self, began: float) -> None:
         """Charges the flow for a thread's work from `began`, a value of `time.monotonic()`, until now."""
 
 
-# The code for API Priority and Fairness sets it in the task of each request that has limits.
+# APF sets this in the task of each request that it limits.
 CURRENT_FLOW_ACCOUNT: Final[ContextVar[FlowAccount]] = ContextVar("account", default=FlowAccount())  # noqa: B039 - it has no state
 
 # The locks of `compute_in_thread`, while they are in use. Each queue has a lock with the key (event loop,
@@ -88,7 +89,7 @@ async def compute_in_thread(work: Callable[[], T], queue_name: str) -> T:
 
 
 def _run_with_pauses(work: Callable[[], T], loop_thread: int) -> T:
-    """Runs `work`, and makes its calls of `base.offloading.yield_to_loop_thread` sleep from time to time."""
+    """Runs `work`, and lets it sleep from time to time so that the event loop gets the GIL."""
     since = time.thread_time()
 
     def pause() -> None:
@@ -97,7 +98,8 @@ def _run_with_pauses(work: Callable[[], T], loop_thread: int) -> T:
             time.sleep(_THREAD_PAUSE_SECONDS)
             since = time.thread_time()
 
-    # `yield_to_loop_thread` calls the function in this context variable.
+    # Long computations call `base.offloading.yield_to_loop_thread` between their steps, which calls this
+    # hook.
     YIELD_HOOK.set(pause)
     return work()
 

@@ -6,8 +6,8 @@ This package puts the components together, and starts and stops them in the righ
 belongs in its own package, where tests run it without a process. Settings come from the caller, such as the
 command line.
 
-Start with `run`. It opens a store `backend` (`embedded_backend`, which the masters replicate among
-themselves, or `etcd_backend`) and assembles the API server. `splitting` then decides where the
-`control_plane` (the scheduler, the controllers and the connections of the nodes' agents) runs: either in the
-same process, for which it loads `leader/`, or in a child process, for which it loads `processes/`.
+Start with `run.py`. It opens the store (`embedded_backend.py` for the one that the masters replicate among
+themselves, or `etcd_backend.py`) and assembles the API server. The control plane consists of the scheduler,
+the controllers and the connections to the nodes. `splitting.py` decides whether it runs in the same process
+(the package `leader`) or in a child process (the package `processes`).
 """

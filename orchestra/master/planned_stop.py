@@ -1,11 +1,13 @@
 """Remembers across a restart that a master was stopped gracefully, by a marker file in its data directory.
 
 One master at a time is elected to lead, which means to run the controllers. If a gracefully stopped master is
-the first to lead after its restart, all masters were down on purpose. Nodes may have been shut down
-meanwhile, with no master to report that to. So the controller that replicates volumes between nodes assumes
-that the pods of a node that has not reconnected were stopped gracefully, and have not crashed. It then waits
-for that node's latest data, rather than fail its volumes over to older replicas. `run.py` writes the marker,
-and the control plane queries it at the start of each term of leadership.
+the first to lead after its restart, the whole cluster was probably shut down on purpose. A node that has not
+reconnected then counts as shut down, and not as crashed.
+
+This matters for volumes that Orchestra periodically copies to another node. After a crash, such a volume
+fails over to its copy, and loses the latest writes. After a shutdown, it waits for its node instead.
+
+`run.py` writes the marker, and the control plane calls `consume` whenever this master becomes the leader.
 """
 
 import contextlib
@@ -32,8 +34,8 @@ class PlannedStop:
         self._election = election
         # Whether this master was stopped gracefully, and no master is known to have led since.
         self._is_pending = self._path.exists()
-        # A marker that cannot be deleted loses no data. At worst a later crash is taken for a graceful stop,
-        # so that a missing node's volumes do not fail over, and their pods cannot run elsewhere.
+        # If the deletion fails, a later crash may be taken for a graceful stop. That loses no data: volumes
+        # only wait for their missing node instead of failing over.
         with contextlib.suppress(OSError):
             self._path.unlink()
 

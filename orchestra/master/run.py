@@ -1,8 +1,8 @@
 """Runs a master: its store, its API server and, while it is the elected leader, the control plane.
 
 The control plane here is the controllers and the scheduler. `orchestra master` calls `run_master`, which
-opens the store and calls `serve`. `assemble` creates the components and connects them. If the master splits
-into several processes, each child process calls `assemble` too (see `processes/child.py`).
+opens the store and calls `serve`. `assemble` creates the components and connects them. A master may move its
+work into child processes to use more cores. Each of them calls `assemble` too (see `processes/child.py`).
 
 `backend` is the open key-value store (the embedded Raft store, or etcd), with the masters' leader election.
 Its `gate` is the access control that authenticates, rate-limits and authorizes every call. `live` holds the
@@ -82,9 +82,8 @@ async def run_master(live: LiveSettings[MasterSettings], stop: asyncio.Event) ->
             return
         store = backend.store
         if isinstance(store, LocalStore):
-            # Tell the collector how much of the heap the in-memory store accounts for, which is not garbage.
-            # `machine` is the store's state machine, whose length is its number of keys. Its `history` has
-            # the past changes of keys.
+            # The collector takes unexplained growth of the heap for garbage, so tell it how many records the
+            # in-memory store holds: its current keys (`machine`) and their past changes (`history`).
             collector.count_records = lambda: len(store.machine) + len(store.machine.history)
         try:
             with (
@@ -101,7 +100,7 @@ def tune_process() -> None:
     raise_open_files_limit()
     # Threads allocate from glibc's main arena, because every other arena retains free memory.
     share_one_heap()
-    # Long work yields to the event loop after a certain time, and not after a number of steps.
+    # Long loops yield to the event loop by elapsed time. The default is to yield after a number of steps.
     use_timed_budgets()
     # While a thread computes, the event loop waits this long for the GIL after each system call.
     sys.setswitchinterval(0.0005)
@@ -155,9 +154,8 @@ async def serve(
         supervisor = parts.supervisor
         network = parts.network
         server = parts.server
-        # A marker file records a graceful stop. The control plane calls `consume_planned_stop` whenever this
-        # master begins to lead. It returns True, at most once, if the marker existed and no other master has
-        # led since. All masters were then down on purpose, so absent nodes do not count as crashed.
+        # A marker file records that this master was stopped gracefully. After a restart, the control plane
+        # uses it to tell a planned shutdown of the whole cluster from a crash (see `planned_stop.py`).
         planned_stop = PlannedStop(settings.data_dir, settings.name, backend.election)
         parts.consume_planned_stop = planned_stop.consume
         parts.registry.start(supervisor)
@@ -166,7 +164,8 @@ async def serve(
         supervisor.start("ranges", network.follow)
         # This task follows the CustomResourceDefinitions, and serves their kinds.
         supervisor.start("definitions", parts.objects.defined.run)
-        # A master that listens only on 127.0.0.1 has a second address in `further_hosts`, which pods reach.
+        # In a pod, 127.0.0.1 is the pod itself. So a master that listens there also listens on another
+        # loopback address (`further_hosts`), which is routed from pods to their node.
         port = parts.port = await server.start(settings.listen, settings.further_hosts)
         try:
             await backend.start(supervisor, settings.api_address(port), parts.objects)
@@ -216,7 +215,7 @@ async def assemble(
         parts = MasterParts(backend, live, supervisor)
         parts.started_seconds = started_seconds or clock.wall_ns() // NS_PER_SECOND
         # `objects` stores API objects. It writes through `secrets`, a layer over the key-value store that
-        # encrypts. `changes` records writes for the dashboard.
+        # encrypts. `changes` records which user has changed which object, for the dashboard's history.
         objects, secrets, changes = await start_access(
             backend, settings, supervisor, clock, is_parent=is_parent
         )
@@ -270,8 +269,7 @@ async def assemble(
                 backend.members,
             ),
         )
-        # This task reports the writes at this master ("marks") to the leader, for the dashboard's history.
-        # `insight` is the gRPC service that serves that history.
+        # This task passes the records of `changes` to `report_marks`, which sends them to the leader.
         supervisor.start("changes", partial(changes.run, server.insight.report_marks))
         parts.objects = objects
         parts.network = network

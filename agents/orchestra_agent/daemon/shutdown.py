@@ -40,7 +40,8 @@ class AgentShutdown:
     volumes: VolumeCatalog
     # The files in which the agent keeps its state across restarts.
     store: NodeStateStore
-    # Prepares the "death notice": the spawner's call that tells a master that the pods run without an agent.
+    # Prepares the "death notice", a gRPC call that the spawner makes to a master after the agent has exited.
+    # It tells the master that the node's pods are still running.
     death_notice: DeathNoticeUpdater
     # Called before the agent stops its pods. From then on, the agent starts no pod and reports no pod's
     # status, so that the stopped pods do not look failed.
@@ -63,9 +64,9 @@ class AgentShutdown:
             await self.registry.stop_all(self.settings.exit_grace_seconds)
             return True
         await self._flush()
-        # `attended` announces that the spawner will make the death notice's call and keep it open, as proof
-        # that the machine is still up. If the call does not come, the master concludes that the machine is
-        # down. `stays_open` is false if the master or the spawner is too old for a call that stays open.
+        # With `attended`, the master expects the spawner to send the death notice and to keep that call open
+        # until an agent is back. Without the call, the master then concludes that the whole machine is down.
+        # `stays_open` is false if the master or the spawner is too old to keep the call open.
         attended = self.death_notice.stays_open and self._is_any_running()
         await self.session.say_goodbye(restarting_s=RESTART_SECONDS, attended=attended)
         if len(self.registry):
@@ -88,8 +89,8 @@ class AgentShutdown:
         # `moved` is whether the master has begun to move the pods.
         moved = await node_shutdown.move_pods(self.session, self.registry, seconds, critical_s)
         left_s = seconds - critical_s - (loop.time() - began)
-        # Orchestra periodically copies a "replicated" volume to other nodes. Wait until those of the stopped
-        # pods have been copied once more, so that the pods' replacements can start there without losing data.
+        # Orchestra periodically copies a "replicated" volume to other nodes. Wait for a final copy of each
+        # such volume whose pods have stopped, so that their replacements start without losing data.
         await node_shutdown.wait_for_last_copies(
             self.session, self.registry, self.volumes, self.settings.name, left_s
         )

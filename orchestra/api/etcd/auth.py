@@ -55,8 +55,8 @@ class AuthService:
         )
 
     async def authenticate(self, request: pb.AuthenticateRequest) -> pb.AuthenticateResponse:
-        # A cluster without authentication is made secure in stages, of which `trust.stage` is the current
-        # one. MOVING is the first in which tokens exist.
+        # `trust.stage` tells how far authentication has been turned on: OPEN (not at all), PREPARING, MOVING
+        # (tokens work, but are not required yet) or SECURE (they are required).
         if self._gate is None or self._gate.keys.trust.stage < MOVING:
             raise EtcdError(AUTH_NOT_ENABLED)
         try:

@@ -5,10 +5,13 @@ whose `AgentHub` holds all sessions. To open a stream, the leader creates a rela
 session. The agent then calls back with that ID, and the relay joins that call to the client's. A follower
 forwards the whole request to the leader.
 
-A request with the field `use` connects to nothing. It keeps a Service from being scaled to zero while it is
-open, and `hub.service_use` tells the scale-to-zero controller so. A request with `node_log` reads a node's
-log folder. A `port` request has the agent connect to a pod, or with `port.node` to its node's own address.
-`port.for_master` marks a tunnel that a master opens for itself, to a webhook or an aggregated API server.
+Besides exec and attach, a StreamRequest can ask for:
+
+- `port`: a connection to a pod's port, or with `port.node` to a port of that node. `port.for_master` marks a
+  tunnel that a master opens for itself, to call a webhook or an aggregated API server.
+- `node_log`: the contents of a node's log folder.
+- `use`: no data, and no agent is involved. While the stream is open, `hub.service_use` counts a Service as
+  in use, so that its workload is not scaled to zero for being idle.
 
 `Unavailable.not_done` means that the request had no effect, so that the caller may safely retry it. It is set
 if a node is Ready and lacks a session only because the leader is changing (`is_awaiting_new_leader`). For a
@@ -134,9 +137,9 @@ class PodStreams:
                 description = complete_stream_request(request, pod)
                 node = pod.spec.nodeName
                 session = session_of_pod(hub, pod)
-                # An open stream keeps the pod's workload from being scaled to zero. A master's own tunnel
-                # does not, because it stays open while idle. Instead, the master holds a `use` request open
-                # during each request that it sends through the tunnel.
+                # `using_pod` keeps the pod's workload from being scaled to zero. A master's own tunnel stays
+                # open while idle, and would prevent that forever. So it is exempt, and the master opens a
+                # `use` stream for the duration of each call through the tunnel.
                 if not for_master:
                     keeping_awake = hub.service_use.using_pod(pod)
             with keeping_awake:
@@ -146,7 +149,7 @@ class PodStreams:
                     async for message in outputs:
                         yield message
         except Unavailable as error:
-            # Make the master retry its own call while the agent restarts, since the pod still runs.
+            # The pod keeps running while its agent restarts, so let a master retry opening its own tunnel.
             error.not_done |= for_master and hub.is_about_to_reconnect(node)
             raise
 
@@ -154,8 +157,10 @@ class PodStreams:
 def right_to_open(request: streams.StreamRequest) -> Attributes:
     """Returns the permission that the caller needs for a stream. Raises: BadRequest.
 
-    With `port.proxy`, the stream is authorized as one request to the REST API's proxy subresource. Only a
-    master may claim that, because any other caller could send arbitrary traffic over the connection.
+    A master that serves a user's HTTP request to a `proxy` subresource may forward the stream to the leader.
+    It sets `port.proxy` to that request's verb, resource and name, which are then checked instead of
+    pods/portforward. The field is ignored for other callers, who could use it to get a raw TCP connection
+    with only the permission for, say, an HTTP GET.
     """
     port = request.port
     # `CALLER` is a context variable, and its `actor` is the authenticated user before any impersonation. Any

@@ -68,7 +68,7 @@ def parse_ports(word: str, pod: core.Pod, target_object: ApiObject) -> _PortMapp
         default_local_port = str(port.port)
         pod_port = str(intstr.value_of(port.targetPort) or port.port)
     number = next((p.containerPort for p in declared if p.name and p.name == pod_port), 0)
-    # `port_name` returns None for a valid name of a port.
+    # `names.port_name` is a validator: it returns an error message, or None for a valid name.
     if not number and names.port_name(pod_port) is None:
         raise UsageError(f'pod {pod.metadata.name} does not have a port named "{pod_port}"')
     number = number or _parse_port(pod_port, word)
@@ -94,7 +94,6 @@ async def _wake_service(session: Session, service: ApiObject, stack: AsyncExitSt
     """Wakes a Service's pods if they are asleep, and keeps them awake until `stack` is closed."""
     name = service.metadata.name
     try:
-        # HOLD_SECONDS is also how long a node holds back a connection to a Service whose pods are waking.
         async with asyncio.timeout(HOLD_SECONDS):
             # A user who may not list EndpointSlices cannot wake pods, but can still reach running ones.
             with suppress(Forbidden):
@@ -144,7 +143,8 @@ async def _listen(
             why = socket_error_message(error)
             message = f"unable to listen on port {local} of {address}: {why}"
             if error.errno == EADDRINUSE:
-                # Connections to that address reach another program. A missing IPv6 address is harmless.
+                # Warn, because clients of that address would reach the program that has the port. Other
+                # errors, such as a machine without IPv6, matter only if no address works.
                 session.warn(message)
             first_error = first_error or message
             continue

@@ -84,6 +84,8 @@ COMMANDS = (
                 "FILE|FOLDER|s3://... [CLAIM...] [--to=NODE]",
                 (
                     Flag(
+                        # A restore first deletes the pods that use the volume, and their controllers replace
+                        # them.
                         "force",
                         "Also delete pods without a controller, which are not replaced.",
                         type="bool",

@@ -2,9 +2,11 @@
 
 The masters (the control-plane processes) serve that registry. Each blob, manifest and tag of a repository has
 one `ImageRecord`; the contents are files (see `disk.py`). A record's `size` is that of the content itself,
-and a manifest's `total` also includes everything that it refers to. `put()` returns the operation that stores
-a record. The registry's garbage collector removes the blobs and manifests that nothing refers to. It first
-marks them, by setting `unused_since` to the current time, and removes them if they are unused a day later.
+and a manifest's `total` also includes everything that it refers to. `ImageRecord.put` builds the `Put` that
+writes the record in a transaction.
+
+The registry's garbage collector removes the blobs and manifests that nothing refers to. It first marks them,
+by setting `unused_since` to the current time, and removes them if they are still unused a day later.
 
 Writes are optimistic transactions that are retried after a conflict. Every removal of a blob or manifest also
 writes the key REMOVALS_KEY. So if that key is unchanged, all records which a writer has read still exist.
@@ -78,7 +80,7 @@ class ImageRecords:
     async def scan(self, prefix: bytes, revision: int = 0, after: bytes = b"") -> AsyncIterator[KeyValue]:
         """Yields the keys with a prefix and their values, page by page and all at one revision.
 
-        A `revision` of 0 means the current one. If `after` is given, the scan begins behind that key.
+        A `revision` of 0 means the current one. If `after` is given, only greater keys are yielded.
         """
         start = after + b"\0" if after else prefix
         while True:
@@ -133,7 +135,7 @@ class ImageRecords:
                         400, "MANIFEST_INVALID", f"{part.digest} has {found.size} bytes, not {part.size}"
                     )
                 if found is not None:
-                    # A manifest counts with everything that it refers to. A blob has no total.
+                    # Only a manifest has a `total`. For a blob it is 0.
                     total += found.total or found.size
             record = record._replace(total=total if record.kind == MANIFESTS else 0)
             ops = [record.put()]

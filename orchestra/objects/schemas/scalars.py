@@ -20,7 +20,8 @@ from orchestra.objects.schemas.work_limit import ValidationBudget
 from orchestra.objects.validation.violations import format_value
 
 _PATTERNS_KEPT_MAX: Final = 32
-# A search usually executes one RE2 instruction per character, and at worst all of the pattern's instructions.
+# How many instructions of a compiled RE2 pattern count as one step. A search is charged for its worst case,
+# in which every instruction runs for every character.
 _INSTRUCTIONS_PER_STEP: Final = 500
 
 
@@ -81,7 +82,7 @@ def string_faults(
 
 
 def number_faults(constraints: Constraints, value: float, link: PathLink) -> Iterator[SchemaFault]:
-    """Yields the faults of a number. As in Kubernetes, the bounds are truncated if it is an integer."""
+    """Yields the faults of a number. As in Kubernetes, an integer is compared with truncated bounds."""
     convert = int if type(value) is int else float
     if (factor := constraints.multipleOf) is not None:
         factor = convert(factor) if factor >= 1 else factor

@@ -1,4 +1,4 @@
-"""The API strategy for DeviceTaintRule: its rules for writes, and how it is printed.
+"""The API strategy for DeviceTaintRule: its defaults, its validation and its field descriptions.
 
 A DeviceTaintRule adds a taint to devices of any driver (dynamic resource allocation). The base class in
 `strategy.py` documents each attribute and hook of a strategy.

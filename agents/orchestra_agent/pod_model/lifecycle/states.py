@@ -4,8 +4,9 @@ The state machines in `machine.py` and `container_machine.py` write it, except f
 and the network. Those are written by the pod's worker (`pods/worker.py`), the task that carries out the
 machines' instructions. The rest of the node agent only reads the state.
 
-`checkpoint.py` stores every attribute, so that a restarted agent can continue. Renaming an attribute needs an
-entry in its table of keys, and the enums' class names and values must not change.
+`checkpoint.py` saves the attributes as JSON under their names, so that a restarted agent can continue. If you
+rename one, map it to its old name in `_KEY_BY_ATTRIBUTE` there. The enums' class names and values are saved
+too, and must not change.
 
 A run is one start of a container: the first is number 1, and each restart is the next. A `plan` holds the
 settings from the manifest.

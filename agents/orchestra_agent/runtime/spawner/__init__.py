@@ -1,8 +1,8 @@
 """The spawner: one small process on each node that is the parent of every container, like containerd's shim.
 
 It forks containers, sets up their namespaces and mounts, writes their output to log files, reaps them and
-kills whole process trees. It outlives the agent, and keeps each exit until an agent has recorded it. It knows
-nothing of restart policies, probes or masters.
+kills whole process trees. It outlives the agent (Orchestra's kubelet), and keeps each container's exit status
+until an agent has recorded it. It knows nothing of restart policies, probes or the control plane.
 
 It is a separate process because the agent has threads, and a process with threads must not run Python after
 fork. The spawner has one thread and imports only the standard library; it runs with `-I -S`, so any other
@@ -20,12 +20,12 @@ import fails at once. Start reading at `protocol`, then `server.daemon`, `contai
 #     linux           system calls and /proc, also for the rest of the agent
 #
 # Upgrades. An agent of another version replaces the spawner's code without ending containers: see
-# `server.reexec` and `state`. Processes of an older version also load the following functions from the new
-# files, by module path. The import hook that redirects old module paths (`orchestra.moved`) is not active
-# there, so the functions must keep their paths and signatures:
+# `server.reexec` and `state`. After a new release is installed, an old agent or spawner may still be running,
+# and then loads the following functions from the new release's files. They must never move or change their
+# signatures:
 #
 #     main.main                      runs when an older agent starts a spawner
-#     own_program.protect_at_start   runs then too, and protects the spawner's interpreter from containers
+#     own_program.protect_at_start   runs then too, and mounts the Python binary read-only (CVE-2019-5736)
 #     guard.sweep                    kills the containers when an older spawner has died
 #     seccomp_profiles.compiled      compiles a profile; an older spawner imports it at its first use
 #

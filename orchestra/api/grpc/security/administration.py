@@ -41,7 +41,8 @@ from orchestra.security.pki.keys import load_public_key, public_key_of
 from orchestra.store.kv.contract import Compacted
 from orchestra.store.objects import ObjectStore
 
-# `Secure` itself encrypts up to this many Secrets that the leader's background task has missed.
+# The call `Secure` encrypts the remaining unencrypted Secrets if there are at most this many. Larger numbers
+# are left to a background task of the leader.
 _MISSED_SECRETS_MAX = 256
 _NEXT_STAGE = {OPEN: PREPARING, PREPARING: MOVING, MOVING: SECURE}
 
@@ -67,10 +68,12 @@ class AccessService:
         self._gate = gate
         # This master's `name`, and its copies of the Trust record and the keyring.
         self._keys = gate.keys
-        # Caches the credentials and writes the Trust record. Its `members()` returns the masters' names.
-        # `catch_up` waits until it has every change so far, and `wait_ready` also until this master has the
-        # newest keys. `change_trust` lets a function edit copies of the Trust record and the keyring, and
-        # stores the record. It calls the function again if the record has changed meanwhile.
+        # This master's cache of the stored credentials and the Trust record. Its methods:
+        # - `members` returns the masters' names.
+        # - `catch_up` waits until the cache is up to date with the store.
+        # - `wait_ready` does the same, and then waits until this master has the newest keyring.
+        # - `change_trust(edit)` calls `edit` with copies of the Trust record and the keyring, and stores the
+        #   edited record. It retries after a conflicting write.
         self._credential_cache = gate.credential_cache
         self._credentials = CredentialManager(gate.credential_cache)
         self._objects = objects
@@ -177,8 +180,8 @@ class AccessService:
         trust = self._keys.trust
         if trust.stage == OPEN:
             return pb.SecurityStatus()
-        # A string that identifies the current set of trusted authorities. The `version` in a node's
-        # credential is that of the set which the node has stored.
+        # `version` identifies the current CA bundle. Each node's credential records which bundle the node
+        # has.
         version = trusts.authorities_version(trust)
         nodes = {node.metadata.name for node in (await self._objects.list(NODE)).items}
         node_credentials = [
@@ -191,7 +194,8 @@ class AccessService:
             stage=trust.stage,
             # Whether the caller is a trusted process on this machine, which needs no credentials.
             caller_is_local=await self._gate.is_local(context),
-            # A `founding` authority is derived from the initial masters' shared token. Only they trust it.
+            # Omit the temporary `founding` CA, with which a new cluster's masters authenticate each other
+            # until the first real CA exists.
             authorities=[each for each in trust.authorities if not each.founding],
             masters_behind=trusts.masters_behind(trust, self._credential_cache.members()),
             nodes_behind=sorted(nodes - {each.name for each in node_credentials if each.version == version}),
@@ -232,8 +236,7 @@ class AccessService:
 
     async def _drop_history(self) -> None:
         """Compacts the store, whose old revisions would carry unencrypted objects into backups."""
-        # Compacting discards only the history before a revision. This write adds a revision, and changes no
-        # credential.
+        # Compacting discards only the history before a revision, so first add a revision with a dummy write.
         await self._credential_cache.bump_revision()
         with contextlib.suppress(Compacted):
             await self._secrets.compact(self._secrets.revision)
@@ -243,6 +246,8 @@ class AccessService:
     ) -> pb.SecurityStatus:
         await self._credential_cache.wait_ready()
         if request.finish:
+            # The second step of a rotation: stop trusting all authorities except the newest. Given the
+            # current members, `retire_authorities` also drops the public keys of removed masters.
             await self._credential_cache.change_trust(
                 lambda trust, _: trusts.retire_authorities(trust, self._credential_cache.members())
             )

@@ -134,8 +134,8 @@ class AvailabilityReconciler:
         # workload may sleep.
         if verdict is not None and verdict.reason == MISSING_ENDPOINTS and are_connections_held(slices):
             workloads = self._scale_to_zero_index.selected_by((reference.namespace, reference.name))
-            # The server is about to sleep, and so its pods were taken out of the EndpointSlices. Or it
-            # sleeps: `waking_replicas` is then the replica count to restore when it wakes, and otherwise 0.
+            # `are_endpoints_withdrawn` is true while the server is about to sleep. `waking_replicas` is
+            # nonzero while it sleeps: it is the replica count to restore.
             if any(each.are_endpoints_withdrawn or waking_replicas(each.workload) for each in workloads):
                 if is_available(api):
                     return ReconcileResult(_CHECK_INTERVAL_NS)

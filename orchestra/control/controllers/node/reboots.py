@@ -115,9 +115,9 @@ class RebootsReconciler:
         await self._writes.wait_until_cached(key, self._nodes, self._pods)
         if not any([_has_pending_reboot(node) async for node in self._nodes.iterate()]):
             return DONE
-        # An earlier write with an unknown outcome may have begun a reboot or evicted a pod. So confirm with
-        # the store that this master still leads (the "guard" of all its writes), and wait until the caches
-        # show everything that is stored.
+        # An earlier write that timed out may still have begun a reboot or evicted a pod, and the plan must
+        # see that. `check_guards` commits an empty transaction, which fails unless this master still leads.
+        # Then wait until the informers have reached the store's revision.
         await self._objects.check_guards()
         for informer in (self._nodes, self._pods):
             await informer.wait_revision(self._objects.store.revision)
@@ -171,7 +171,7 @@ class RebootsReconciler:
 
     async def _evict(self, pod: core.Pod) -> str:
         """Evicts a pod. Returns the reason if a disruption budget refuses, and otherwise ""."""
-        # `delete_options` requires the pod's uid. `unless_gone` returns None if that pod no longer exists.
+        # `delete_options` makes the pod's uid a precondition. `unless_gone` returns None if the pod is gone.
         try:
             evicted = await unless_gone(
                 self._objects.evict(*key_of(pod), delete_options(pod), _EVICTION_CAUSE)

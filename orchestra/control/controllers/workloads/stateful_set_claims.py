@@ -4,8 +4,8 @@ It creates a pod's claims from the volumeClaimTemplates, and gives each claim th
 persistentVolumeClaimRetentionPolicy asks for. The decisions are made in `plans/stateful_set_claims.py`.
 
 A claim (a `VolumeClaim`) is named TEMPLATE-STATEFULSET-ORDINAL. Its *stem* is its namespace and its name
-without the ordinal. `claim_name` joins a template's name and a second name with a hyphen, and `split_ordinal`
-splits a name such as `db-2` into `db` and 2.
+without the ordinal. `claim_name(template, "db-2")` returns `TEMPLATE-db-2`, and `split_ordinal("db-2")`
+returns `db` and 2.
 """
 
 from collections.abc import Collection, Iterable
@@ -118,9 +118,11 @@ class StatefulSetClaims:
     ) -> None:
         """Updates the claims' owner references according to the retention policy.
 
-        Call this before performing `actions`, the planned changes to the pods, which may remove a claim's
-        pod. `waiting` has the ordinals of the pods that an OrderedReady StatefulSet has not reached yet,
-        because an earlier pod is unavailable.
+        `actions` are the planned changes to the pods. Call this before performing them, because a pod must
+        own its claims before it is deleted if they are to be deleted with it.
+
+        `waiting` has the ordinals of the pods whose turn has not come: with the policy OrderedReady, they
+        wait for an unavailable pod. Their claims get no new owner that would have them deleted sooner.
 
         Raises: Conflict when a claim has changed.
         """

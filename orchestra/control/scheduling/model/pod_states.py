@@ -12,7 +12,8 @@ from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import core
 
-# A failed pod lowers its node's score for pods of the same controller until this long after its creation.
+# The scheduler prefers not to put a pod on a node where another pod of the same controller has just failed.
+# That lasts until the failed pod is this old.
 FAILURE_PENALTY_NS: Final = 300 * NS_PER_SECOND
 
 

@@ -17,7 +17,7 @@ from orchestra.store.objects.lists.filters import Filter
 
 ChangeType = Literal["ADDED", "MODIFIED", "DELETED"]
 
-# A batch ends with the revision that brings it to this weight.
+# A watch closes a batch of events at this weight, but never splits the events of one revision.
 BATCH_BYTES: Final = 128 * 1024
 # The limit on the total weight of the events in a `CachingEventFactory`.
 SHARED_BYTES: Final = 1 << 20
@@ -56,11 +56,11 @@ class ObjectEvent(Generic[ObjectT_co]):
     ) -> None:
         self.type: ChangeType = type_
         self.revision = revision
-        # A cache for the gRPC and REST APIs: the event as they have encoded it for a client, under a key of
-        # their choice.
+        # The event's serialized forms. The gRPC and REST APIs cache them here, with one key for each
+        # encoding, so that watchers with the same encoding share the work.
         self.forms: dict[Hashable, bytes] = {}
-        # A cache of the event converted to other API versions of a custom kind, by a number that is unique
-        # to each such version.
+        # For a custom resource: a cache of this event with its object converted to other API versions. The
+        # key is the target version's `serial`, an id that changes with the CustomResourceDefinition.
         self.versions: dict[int, ObjectEvent] | None = None
         self._kind = kind
         self._decoder = decoder

@@ -11,7 +11,7 @@ daemon, like the kubelet). Besides the keys that mirror a securityContext, the d
     is_ambient      whether they become ambient capabilities, so that a user other than root has them too
     is_batch        whether the process gets the scheduling policy SCHED_BATCH
     image_user      the image's USER[:GROUP], which applies where `user` or `group` is None
-    of_image        whether the container runs an image, as opposed to a program among the node's own files
+    of_image        whether the container's root file system is an image, and not the node's own file system
     keeps_groups    whether the process keeps the agent's supplementary groups instead of getting its own
     named_groups    whether the process also gets the groups that list its user in /etc/group
     hides_accounts  whether a volume covers the image's /etc/passwd or /etc/group
@@ -63,9 +63,10 @@ def restrict(security: SecuritySettings, seccomp_filter: bytes) -> None:
             # The call returns False for a number beyond the last capability that the kernel knows.
             if not mask >> capability & 1 and not syscalls.drop_from_bounding_set(capability):
                 break
-    # A user other than root loses its capabilities at exec anyway. But with no_new_privs, a program gets its
-    # file capabilities only if the process had them before exec. So `keep_capabilities` (PR_SET_KEEPCAPS)
-    # preserves them across the change of user.
+    # Switching from root to another user clears the capabilities. With no_new_privs, a program could then not
+    # gain its file capabilities (setcap) at exec. `keep_capabilities` (PR_SET_KEEPCAPS) prevents the
+    # clearing. Exec still drops the capabilities of a non-root user, unless they are ambient or the program's
+    # own.
     keeps_capabilities = is_root and security["of_image"]
     if keeps_capabilities:
         syscalls.keep_capabilities()
@@ -107,8 +108,8 @@ def profile_of(security: SecuritySettings | None, data_directory: str) -> bytes:
                 _filters.clear()
             _filters[key] = seccomp.default_filter(os.uname().machine, *key)
         return _filters[key]
-    # Imported when it is needed, to keep the spawner small. After an upgrade of the package, a running
-    # spawner imports the new file, so `compiled` must keep its path and its signature.
+    # Imported late, to keep the spawner small. If Orchestra was upgraded on disk meanwhile, an old spawner
+    # imports the new release's module here. So `compiled` must never move or change its signature.
     from orchestra_agent.runtime.spawner.seccomp_profiles import compiled
 
     return compiled(f"{data_directory}/{security['seccomp']}")
@@ -164,7 +165,8 @@ def _switch_user(security: SecuritySettings) -> int:
         group, groups = _all_groups(user, security)
     group = os.getegid() if group is None else group
     for fd in (0, 1, 2):
-        # Programs open /dev/stderr by name, also after they have given up root themselves.
+        # Opening /dev/stderr checks the pipe's permissions. Let that succeed for any user, because a program
+        # may switch to another user by itself.
         if stat.S_ISFIFO(os.fstat(fd).st_mode):
             os.fchmod(fd, 0o666)
     try:

@@ -14,15 +14,16 @@ Unlike in Kubernetes, small numbers are no exception: losing two of three nodes,
 a disruption too. During a disruption, the pods of only one node are evicted at a time. During a full
 disruption, pods also stay ready. Afterwards, the nodes that are still lost get some time to return.
 
-While many nodes are lost (16 or more by default), but not all, the controller *cuts them off*: their pods are
-removed from all EndpointSlices without a write to the pods. A pod that is about to be deleted is then not
-marked as unready first, which halves the writes before its replacement.
+While many nodes are lost (16 or more by default), but not all, their pods are removed from all EndpointSlices
+directly, even if their status still says ready. These nodes are *cut off*. A pod on such a node that is about
+to be deleted is not marked as unready first, which saves one write for each pod.
 
-Pods that must never run twice, such as those of StatefulSets, have an annotation that protects them in one of
-two ways (`objects.pods.fencing`). A pod that *needs a lease* runs only while its agent holds a *lease*, which
-is renewed by each of the agent's heartbeats that the master confirms. The agent stops the pod when the lease
-expires, and the pod is evicted only after that. A *pinned* pod has its data on its node, and is never evicted
-from a lost node.
+A StatefulSet's pod must not be replaced while it may still run on a lost node. An annotation selects one of
+two protections (`objects.pods.fencing`):
+
+- A pod that *needs a lease* runs only while the master keeps confirming its agent's heartbeats. The agent
+  stops the pod when the last confirmation is `lease_ns` old, and the pod is evicted only after that.
+- A *pinned* pod has its data on its node, and is never evicted from a lost node.
 
 All times are monotonic, except for `wall_ns`.
 Source: Kubernetes' pkg/controller/nodelifecycle and tainteviction.
@@ -114,8 +115,8 @@ class NodeObserved:
     lease_ns: int = LEASE_MS * NS_PER_MS
     # When each NoExecute taint was first seen, by (key, value). tolerationSeconds count from that time.
     taints_seen_ns: Mapping[tuple[str, str], int] | None = None
-    # In the state SHUTTING_DOWN: when the critical pods are evicted too, and when the machine will be down.
-    # None if no other node can take the pods.
+    # In the state SHUTTING_DOWN, ordinary pods are evicted first. This has the deadline for evicting critical
+    # pods, and the time when the machine will be down. None if no other node can take the pods.
     shutdown: ShutdownDeadlines | None = None
     # Whether the node's pods have already been removed from all EndpointSlices.
     is_cut_off: bool = False
@@ -297,7 +298,8 @@ def _evictions(observed: NodeObserved, now_ns: int) -> tuple[tuple[Eviction, ...
         # Tolerations do not keep a pod that is being deleted.
         until_ns: int | None = 0
         if not is_deleting(pod):
-            # The effective tolerations omit the default one for unreachable nodes that admission has added.
+            # `effective_tolerations` drops the 300 s toleration for `unreachable` that admission adds to pods
+            # by default. Orchestra waits for `eviction_grace_ns` instead.
             until_ns = tolerated_until_ns(
                 default_tolerations.effective_tolerations(pod), taints, seen, now_ns
             )
@@ -308,8 +310,9 @@ def _evictions(observed: NodeObserved, now_ns: int) -> tuple[tuple[Eviction, ...
             # This waits for the lease's duration, plus margins for clock drift and for killing the pod.
             at_ns = max(at_ns, observed.lost_at_ns + safe_after_ns(observed.lease_ns))
         if at_ns <= now_ns:
-            # A pod that needs a lease is first deleted gracefully, and is removed by a later plan. So an
-            # agent that reconnects at this moment sees the deletion, and does not start the pod again.
+            # On a lost node, a pod that needs a lease is deleted in two steps: this plan only sets its
+            # deletionTimestamp, and the next one force-deletes it. An agent that reconnects in between sees
+            # the deletionTimestamp, and does not restart the pod.
             due.append(Eviction(pod, force=lost and (is_deleting(pod) or not needs_lease(pod))))
         elif next_ns is None or at_ns < next_ns:
             next_ns = at_ns
