@@ -111,8 +111,8 @@ class ControlPlane:
             # Returns why given pods would not fit on a given node.
             self.scheduler.why_unplaced,
         )
-        # A workload that scales to zero gets new pods each time that it starts. This makes all its pods share
-        # one rate limit for Events, so that their Events do not pile up.
+        # All pods of a workload that scales to zero share one rate limit for Events. With a limit for each
+        # pod, Events would pile up, because the workload gets new pods whenever it is scaled up again.
         self.recorder.rate_limit_group = self.controllers.scale_to_zero_index.event_rate_limit_group
         self.hub: AgentHub = AgentHub(
             self.objects,
@@ -123,13 +123,13 @@ class ControlPlane:
             masters=masters,
             lease_ms=settings.node_lease_ms,
             eviction_grace_ms=settings.node_eviction_grace_ms,
-            service_use=self.controllers.service_use,  # The demand for Services that can scale to zero.
+            service_use=self.controllers.service_use,  # Reports connections to Services, for scale-to-zero.
             loads=self.controllers.context.loads,  # The measured load of pods, for autoscalers.
             space=self.scheduler.space,  # The nodes' disk space for new volumes.
             large_nodes=settings.large_nodes,
         )
-        # `rounds` sends, in batches, the updates that go to all agents. It slows down during a "burst", in
-        # which controllers create many pods at once.
+        # `hub.rounds` sends changes of Services and other shared objects to all agents, in batches. This
+        # makes it send them more slowly while the controllers are creating many pods at once (a "burst").
         self.hub.rounds.is_burst = self.controllers.context.bursts.is_active
         # It loads and starts the controllers for Ingresses and Gateways ("the edge") when they are first
         # needed. `hub.routes` delivers their HTTP routing rules to the agents.
@@ -147,8 +147,7 @@ class ControlPlane:
         self.informers.of(POD).before_list = self._prepare_for_pods
         # On standby, changes of a pod in quick succession are merged into one, to save CPU.
         self.informers.of(POD).set_coalescing(is_on=True)
-        # The last argument says for which changed parts of an object the handler wants updates. NO_PART means
-        # none, because it only counts deletions.
+        # With NO_PART, the handler is not called for updates of existing objects.
         self.informers.subscribe_all(lambda kind: kind is not EVENT, self._count_deletion, NO_PART)
         # Watches the built-in image registry, and tells all agents the digest that each tag points to.
         supervisor.start("image-tags", self.hub.tags.run)
@@ -186,8 +185,8 @@ class ControlPlane:
         await self.informers.of(POD).catch_up(self.objects.store.revision)
         self.objects.guarded_store.guards = tuple(term.guards)
         revision = await self._retry(self.objects.newest_revision, "the newest revision")
-        # In a large cluster, an earlier leader may have granted the nodes longer leases. This reads by how
-        # much, because a lost node's pods may be replaced only after its lease has expired.
+        # A lost node's StatefulSet pods are replaced only after the node's lease has expired. In a large
+        # cluster, an earlier leader may have granted longer leases than normal. This loads the extra time.
         await self._retry(self.hub.lease_extension.load, "the duration of node leases")
         for informer in self.informers:
             if informer.kind.is_built_in:
@@ -209,13 +208,13 @@ class ControlPlane:
         self.scheduler.start(supervisor)
         supervisor.start("edge", self.edge_loader.run)
         await self._wait_for_ranges()
-        # `table` has the objects that all agents get. It resumes a reconnecting agent from the revision that
-        # the agent has, and needs the id because revisions can be compared only within one cluster.
+        # A reconnecting agent is sent only the changes since the last store revision that it has seen. The
+        # hub needs the cluster's id for this, because a revision from another cluster is meaningless.
         self.hub.rounds.table.cluster = cluster
         if cluster:
             guards = self.objects.guarded_store.guards
             # The Unix time of the store's last restore from a backup, or None. The hub tells the agents of a
-            # recent restore.
+            # recent restore, so that they briefly keep the pods and endpoints that the backup lacks.
             self.hub.restored_ns = await self._retry(
                 partial(last_restore_ns, self.objects, self.informers, guards, cluster),
                 "whether the store was restored",
@@ -282,8 +281,9 @@ class LeaderRunner:
     - `leader_tasks` starts further tasks that only the leader runs.
     - `maintenance` starts node maintenance, such as reboots and the rebalancing of pods.
     - `cluster` returns the id of the store's cluster, which changes with a restore from a backup.
-    - `consume_planned_stop` returns whether this is the first term after a graceful stop of all masters. The
-      controller that copies volumes then assumes that an absent node was shut down too, and has not crashed.
+    - `consume_planned_stop` returns whether this is the first term after a graceful stop of all masters. A
+      node that has not reconnected is then assumed to be shut down rather than crashed, so that its volumes
+      do not fail over to outdated replicas.
     - `members` is the masters' Raft group, or None on etcd.
     - `set_cold` tells the election whether this master's caches are still being filled, so that it can
       prefer another master.

@@ -44,9 +44,8 @@ FieldValidation = Literal["Strict", "Warn", "Ignore"]
 
 # As in Kubernetes: twice the largest object, since JSON is longer than what is stored.
 BODY_BYTES_MAX: Final = 3 << 20
-# A body up to this size does not count against the BodyBudget. `estimate_work_bytes` expresses the work of
-# processing a body in bytes of plain text. If that is within this size too, the body decodes in a few
-# milliseconds, so it is decoded on the event loop.
+# A body up to this size does not count against the BodyBudget. A body is decoded on the event loop if that
+# is estimated to take no longer than for a JSON string of this size, which is a few milliseconds.
 SMALL_BODY_BYTES: Final = 16 << 10
 # The limits of the BodyBudget: for the bodies of one user, and for those of all users.
 _CALLER_BYTES_MAX: Final = 48 << 20
@@ -63,7 +62,8 @@ WRITE_TIMEOUT_SECONDS: Final = 60
 # _CHUNK_PIECES pieces. A piece is the unit that an encoder yields, usually one item of a list.
 _CHUNK_BYTES: Final = 256 << 10
 _CHUNK_PIECES: Final = 128
-# A step encodes this much of a response without yielding to the event loop, so a short response never waits.
+# On the event loop, a response is encoded in "steps". A step ends once it has this many pieces or bytes, and
+# other tasks can run only between steps.
 _STEP_PIECES: Final = 10
 _STEP_BYTES: Final = 64 << 10
 # A longer YAML body is decoded in a thread.
@@ -154,7 +154,7 @@ class RestRoute:
     # The apiVersion of the kind, if it is not that of the path.
     kind_api_version: str = ""
     # The stored resource that the path names. None if nothing is stored, as for a TokenReview, and for
-    # subresources that only borrow an object's name, such as `pods/log`.
+    # subresources such as `pods/log`, whose responses are not the stored object.
     resource: Resource | None = None
     short_names: tuple[str, ...] = ()
     # Whether requests are long-running: they have no deadline, and last until the client disconnects or loses
@@ -311,7 +311,8 @@ class RestCall:
         """
         type_ = self.route.type
         validation = self.field_validation(options_kind)
-        # `custom_list_kind` is set only if the body is a custom object, whose schema is in the resource.
+        # `custom_list_kind` is set only for a custom kind. The resource is then a `CustomVersion`, which has
+        # the schema for decoding.
         custom_version = cast("CustomVersion", self.resource) if type_.custom_list_kind else None
         decode = partial(decode_object, type_=type_, custom_version=custom_version)
         obj, field_warnings = await self.decode_body(decode)
@@ -412,8 +413,8 @@ async def _chunks(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
             yield b"".join(steps)
             steps = []
             size = 0
-        # Other tasks do not run after the first step, which is the only step of a short response. After later
-        # steps they run once long responses have used up their time in this iteration of the event loop.
+        # Do not yield after the first step, so that a short response is never delayed. All responses share a
+        # time budget in each event loop iteration, and `yield_if_due` waits only if that budget is spent.
         if number:
             await yield_if_due(for_response=True)
     yield b"".join(steps)

@@ -53,9 +53,8 @@ def add_reviews(routes: Routes, gate: Gate) -> None:
 def _self_review_rights(call: RestCall, attributes: Attributes) -> Sequence[Attributes]:
     """Returns the permissions that a Self* review needs: none for an authenticated user.
 
-    An anonymous caller needs `attributes`, the permission to create the review. Orchestra's gRPC API has the
-    same rule. A request that needs no permission is not recorded as a change in the audit log, which matters
-    because these requests are frequent. CALLER holds the caller of the current request.
+    An anonymous caller needs `attributes`, the permission to create the review. Requiring no permission also
+    keeps these frequent requests out of the audit log. CALLER holds the caller of the current request.
     """
     return () if AUTHENTICATED in CALLER.get().user.groups else (attributes,)
 

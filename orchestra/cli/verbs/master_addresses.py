@@ -24,8 +24,8 @@ async def reachable_master_addresses(session: Session) -> list[str]:
     ]
     addresses = [each for each in configured if not each.startswith("unix:")]
     if len(addresses) < 2 and not session.options.master:
-        # Most users lack the permission to list the masters. Masters that store their data in etcd cannot be
-        # listed at all.
+        # `members` lists the masters' Raft group. Most users lack the permission for that (Forbidden), and
+        # masters that use an external etcd have no Raft group of their own (NotSupported).
         with contextlib.suppress(Forbidden, NotSupported):
             members = [each.api_address for each in (await session.client.members()).members]
             if len(members) > 1 or not addresses:

@@ -3,9 +3,9 @@
 Unlike kubectl, it can also wait for replacements: it does not evict a workload's last ready pod while another
 pod is starting, and it ends only when each workload has as many ready pods as before.
 
-Finally it waits for the node's replicated volumes, which are node-local PersistentVolumes that are regularly
-copied to another node. A volume's "last copy" is the copy of its data that is made after its pods have
-stopped. A "master" is a control plane server.
+Orchestra can replicate a node-local PersistentVolume by regularly copying it to another node. After the pods
+have stopped, the drain waits for one more copy of each such volume (the "last copy"), so that the replica has
+all their writes. A "master" is a control plane server.
 """
 
 import asyncio
@@ -106,7 +106,7 @@ async def drain(client: Client, node: str, options: DrainOptions, say: Say, warn
     evicted, or after the timeout. Also ApiError.
     """
     answer = await client.list(POD, "", fields=f"spec.nodeName={node}", labels=options.pod_selector)
-    # Skip mirror pods (only they have the hash of a static pod), because the node would start them again.
+    # Skip mirror pods, which `mirrored_hash` identifies, because the node would start them again.
     pods = [pod for pod in answer.items if not mirrored_hash(pod)]
     pods = [p for p in pods if not 0 < ns_of(p.metadata.deletionTimestamp) < options.skip_deleted_before_ns]
     problems = drain_blocker_lines(pods, options)
@@ -269,7 +269,7 @@ class _Evictions:
             if tracked and workload:
                 if tracked.ready_before is None:
                     tracked.ready_before = len(workload.ready)
-                # There is a reason if this is the workload's last ready pod and another one is on its way.
+                # Wait if this is the workload's last ready pod, and another is starting or yet to be created.
                 reason_to_wait = workload.why_not_to_evict(pod) if self._waits_for_replacements() else ""
                 if reason_to_wait:
                     raise TooManyRequests(reason_to_wait)
@@ -294,7 +294,7 @@ class _Evictions:
             grace = options.grace_seconds
             dry_run = bool(options.dry_run)
             if grace == 0 and is_fenced(pod):
-                # A pod is "fenced" if it must never run twice, as when it has a volume on this node. With a
+                # A "fenced" pod is a StatefulSet's pod that must have stopped before it is replaced. With a
                 # grace period of 0 its object would vanish, and it would be replaced while it may still run.
                 grace = 1
             await call(

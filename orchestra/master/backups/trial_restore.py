@@ -29,8 +29,8 @@ async def restore_on_trial(file: Path, key_file: Path, data_dir: Path) -> list[s
     # This writes the data directory of a new Raft cluster whose only member is named "trial". `SystemDisk` is
     # the real file system. `info.keys` is the number of entries in the backup.
     info = restore_backup(SystemDisk(), file, data_dir, single_member("trial"))
-    # `store_in_backup` reads the backup's entries, and `restored_keys` loads the key file and checks that it
-    # belongs to them. It returns None for a cluster without authentication, which has no encryption keys.
+    # `restored_keys` loads the key file, and raises if the file lacks the keys that this backup needs. The
+    # result is None for a cluster without authentication, which has no encryption keys.
     keys = restored_keys(store_in_backup(file), key_file) or MasterKeys()
     member = await Member.open(data_dir, "trial")
     try:
@@ -38,7 +38,7 @@ async def restore_on_trial(file: Path, key_file: Path, data_dir: Path) -> list[s
         # "\0" to "\0" means all entries, as in etcd.
         everything = await member.store.range(Range(b"\0", b"\0", revision=info.revision, count_only=True))
         # `prefixes` returns the store key prefixes of the resources that are encrypted at rest: Secrets, and
-        # those listed in `keys.trust`, the key file's record of the cluster's security settings.
+        # any others that the cluster is configured to encrypt, which `keys.trust` lists.
         encrypted = [await member.store.range(Range(each, prefix_end(each))) for each in prefixes(keys.trust)]
     finally:
         await member.close()

@@ -1,8 +1,9 @@
 """The methods that a master's parent process offers to each of its child processes.
 
 In a master that runs as several processes, only the parent has the store, the leader election, the audit log
-and the table of image uploads. One child is the *control plane*, which runs the scheduler and the controllers
-and serves the node agents. The other children, the *API processes*, serve API requests.
+and the list of unfinished uploads to the built-in image registry. One child is the *control plane*, which
+runs the scheduler and the controllers and serves the node agents. The other children, the *API processes*,
+serve API requests.
 
 `parent.py` creates a `ParentService` for each child. The child calls its methods by name over its connection
 to the parent (`link.py`), from `child.py`, `linked_backend.py` and `linked_store.py`.
@@ -76,7 +77,7 @@ class ParentService(StoreService):
         self.end_upload = self._uploads.end
         # Appends a line to the audit log. `gate`, which authenticates and authorizes API calls, has that log.
         self.add_audit_line = parts.backend.gate.audit.add_line
-        # Sets whether this master's caches are still being filled. An election then prefers other masters.
+        # Sets whether the informer caches are still being filled. An election then prefers other masters.
         self.set_cold = parts.backend.set_cold
 
     async def startup_info(self) -> StartupInfo:
@@ -90,11 +91,12 @@ class ParentService(StoreService):
     async def wait_for_term(self) -> tuple[Sequence[Compare], bool]:
         """Waits until this master leads, in a term of leadership that no control plane has used yet.
 
-        The store thus rejects late writes of an earlier control plane, such as one whose process has crashed.
-
         Returns two things. The first is the comparisons that the child adds to each of its transactions, so
-        that they fail once the term is over. The second is whether the term is the first after a graceful
-        stop of all masters. The controllers then assume that an absent node was shut down, and not crashed.
+        that they fail once the term is over. Since each control plane gets its own term, a delayed write of
+        an earlier one, whose process may have crashed, fails too.
+
+        The second is whether the term is the first after a graceful stop of all masters. If so, the volumes
+        of nodes that have not reconnected do not fail over, since those nodes were probably shut down too.
         """
         await asyncio.shield(self.is_ready)
         self._term = await self._parent.wait_for_unused_term()

@@ -53,9 +53,9 @@ class AccessDecision(Opaque):
 class Authorizer(Opaque):
     """The value of a variable of the type AUTHORIZER.
 
-    Evaluation is synchronous. A caller that must await the decision raises its own exception in `decide`,
-    which aborts the evaluation, and evaluates again once it has the decision. The cost limit allows only two
-    checks per expression, so there are few such retries.
+    Evaluation is synchronous, so `decide` cannot await a decision. Instead it may raise an exception, which
+    aborts the evaluation. The code that supplied `decide` catches it, awaits the decision, and evaluates the
+    expression again. That happens rarely, because CEL's cost limit allows only two checks per expression.
     """
 
     type_name = AUTHORIZER.name

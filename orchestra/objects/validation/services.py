@@ -1,4 +1,4 @@
-"""Validates Services and warns of their ineffective settings, for the Service strategy.
+"""Validates Services when they are created or updated, and warns of settings that have no effect.
 
 Source: Kubernetes' validateService, ValidateLoadBalancerStatus and GetWarningsForService.
 
@@ -9,8 +9,8 @@ succeed with a warning, because Orchestra 0.4.0 accepted such objects.
 `*_problem` function, like each function of `names`, returns an error message for an invalid text.
 `errors.check` records that message, and returns whether the text is valid.
 
-A `Violation` is a field path with a message. A `WarningWithoutPath` is one that is printed without its path,
-which then only serves to find the line in the manifest.
+A `Violation` is a field path with a message. A `WarningWithoutPath` has a path too, but only its message is
+printed. The command line uses the path to show which line of the user's YAML file the warning is about.
 """
 
 from collections.abc import Iterator
@@ -70,11 +70,12 @@ def validate_service(errors: FieldErrors, service: core.Service) -> None:
     errors.one_of("spec.externalTrafficPolicy", spec.externalTrafficPolicy, _TRAFFIC_POLICIES)
     if spec.externalTrafficPolicy and not is_external(spec):
         why = "may only be set for externally-accessible services (type NodePort or LoadBalancer)"
+        # Only a Service of another type than ClusterIP, such as ExternalName, gets here with externalIPs.
         policy_errors = errors.lenient if spec.externalIPs else errors
         policy_errors.invalid("spec.externalTrafficPolicy", spec.externalTrafficPolicy, why)
     for index, address in enumerate(spec.externalIPs):
         if errors.check(f"spec.externalIPs[{index}]", address, ip_problem):
-            # Unspecified, loopback and link-local addresses are errors here.
+            # `endpoint_problem` rejects unspecified, loopback and link-local addresses.
             errors.lenient.check(f"spec.externalIPs[{index}]", address, endpoint_problem)
     _validate_annotations(errors.lenient, service)
 

@@ -187,8 +187,8 @@ class LayerTree:
         if not os.path.lexists(self._root + path):
             overlay.make_whiteout(self._root + path)
             self._with_whiteouts.add(parent)
-        # If the path leads through a link, umoci means the old directory that the link has replaced. The
-        # directory at the link's target must then not become opaque.
+        # If a layer replaces the directory `a` with a link to `b`, the image builder umoci writes whiteouts
+        # such as `a/.wh.x` for the old contents of `a`. These must not make the directory `b/x` opaque.
         elif is_direct and path in self._directories:
             overlay.make_opaque(self._root + path)
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 
 class UnknownExit(NamedTuple):
-    """The exit status to report in place of a lost one. It has the first fields of `states.Termination`."""
+    """The exit status to report in place of a lost one."""
 
     code: int
     signal: int

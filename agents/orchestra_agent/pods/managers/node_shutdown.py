@@ -33,8 +33,8 @@ _SYSTEMD: Final = Path("/run/systemd/system")
 _OPENRC: Final = (Path("/run/openrc/softlevel"), Path("/lib/rc/init.d/softlevel"))
 _COMMAND_TIMEOUT_S: Final = 3.0
 _COPY_POLL_S: Final = 0.1
-# How long to wait for the master to begin moving pods. It never does if it is of release 0.3, or if the
-# cluster has only one node.
+# How long to wait for the master to begin moving pods. It never does if the cluster has only one node, or if
+# it runs Orchestra 0.3, which lacks this feature.
 _MOVE_START_TIMEOUT_S: Final = 2.0
 # The leading master may be shutting down with this machine. This is the extra wait for a new leader to begin.
 _NEW_LEADER_TIMEOUT_S: Final = 6.0
@@ -128,8 +128,8 @@ async def wait_for_last_copies(
 
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(seconds):
-            # `awaited_copies` returns the volumes whose last copy is still due and can succeed. This polls,
-            # because no single event signals changes of the session, the volumes and the pods.
+            # `awaited_copies` returns the volumes that still lack their last copy, except those whose copying
+            # has failed or is blocked. This polls, because no single event signals all relevant changes.
             while session.connected and awaited_copies(catalog.volumes.values(), node, registry.pods()):  # noqa: ASYNC110
                 await asyncio.sleep(_COPY_POLL_S)
 

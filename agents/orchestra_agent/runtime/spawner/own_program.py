@@ -5,7 +5,8 @@ which is the node's Python. Through that link, root in the container could then 
 or content. Source: CVE-2019-5736.
 """
 
-# Agents of version 0.5.0 call `protect_at_start` from this path, so neither may be moved or renamed.
+# Do not move or rename this module or `protect_at_start`. The node daemon of Orchestra 0.5.0 imports them by
+# name when it starts a spawner, even if a newer version has been installed since.
 
 import functools
 import os
@@ -28,8 +29,8 @@ def protect(*, has_own_mounts: bool) -> None:
     the process has its own mount namespace already.
     """
     program = path()
-    # Root of the host (not only of a user namespace) can change any file. Root in an ordinary user's user
-    # namespace can change only that user's files, such as a Python that uv installed.
+    # Whether root in a container could change the file. On a node that runs as root, it can change any file.
+    # On a rootless node, it can change only the files of the node's user, who appears here as uid 0.
     can_change = syscalls.is_host_root() or os.geteuid() == os.stat(program).st_uid == 0
     if os.statvfs(program).f_flag & os.ST_RDONLY or not can_change:
         return
@@ -49,8 +50,9 @@ def protect(*, has_own_mounts: bool) -> None:
 def protect_at_start(arguments: list[str]) -> None:
     """Calls `protect` for a new spawner, before the spawner imports the rest of its code.
 
-    `arguments` is the spawner's command line, which `main.py` describes. Modes other than "start" belong to
-    an upgrade. The runtime "host" runs containers without namespaces.
+    `arguments` is the spawner's command line, which `main.py` describes. The mode is "start" for a new
+    spawner, and something else when a running spawner executes a newer version of itself. The runtime "host"
+    runs containers without namespaces.
     """
     mode = arguments[1]
     if mode == "start":

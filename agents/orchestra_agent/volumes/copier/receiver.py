@@ -4,11 +4,13 @@
 receiver first lists what it has, with a hash for each block. It then applies the differences that the sender
 sends, and verifies a checksum of the whole tree.
 
-An *entry* has the path and the metadata of a file of any type. Its `size` is 0 except for the first path of a
-regular file. A *block* is 64 KiB of a file's data. A *frame* is a protobuf message between the two sides:
-`create` replaces a file, `entry` lists it or changes its metadata and size, `block` has its data, `remove`
-deletes it, and `end` finishes the list or the transfer. A TreeItem is a local file, with its `entry`, its
-stat result as `status`, and its path in /proc/self/fd as `handle`.
+An *entry* has the path and the metadata of a file of any type. Only regular files have a `size`. If a file
+has several hard links, one entry describes it, and the others only have that entry's path in `same_as`.
+
+A *block* is 64 KiB of a file's data. A *frame* is a protobuf message between the two sides: `create` replaces
+a file, `entry` lists it or changes its metadata and size, `block` has its data, `remove` deletes it, and
+`end` finishes the list or the transfer. A TreeItem is a local file, with its `entry`, its stat result as
+`status`, and its path in /proc/self/fd as `handle`.
 
 The sender is not trusted. Each path is opened component by component without following symbolic links, and
 only regular files are opened for writing. No other process writes in the directory meanwhile.
@@ -132,7 +134,6 @@ class _Writer:
         entry = self._current = frame.create if frame.HasField("create") else frame.entry
         with tree.errors_with_path(entry.path):
             if entry.same_as:
-                # The entry is a hard link to that earlier path.
                 self._link(entry)
                 return
             if frame.HasField("create"):

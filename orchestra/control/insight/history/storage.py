@@ -99,6 +99,7 @@ class ClusterHistory:
     async def _samples(self, since: float) -> AsyncGenerator[pb.HistoryPart, None]:
         part = pb.HistoryPart()
         size = 0
+        # `with_pods=True` includes the series of individual pods, and so selects all series.
         for subject in self.series.subjects(with_pods=True):
             # Lets other tasks run if the current iteration of the event loop has spent its time budget.
             await yield_if_due()

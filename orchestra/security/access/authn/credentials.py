@@ -6,8 +6,8 @@ module. Each write is a function `plan`, which reads the cache and returns (cred
 to remove). The cache runs it again after a conflict.
 
 A credential stores only the ID and the hash of its bearer token. The field `token` of a node's credential is
-the ID of the join token that the node used. Its `version` is the version of the cluster's CA certificates
-that the node has confirmed to have stored.
+the ID of the join token that the node used. Its `version` identifies the set of CA certificates that the node
+has last reported to have, which changes when the cluster's CA is rotated.
 """
 
 import os
@@ -137,7 +137,7 @@ class CredentialManager:
             if any(each.id == new.id for each in before):
                 return (), ()
             used = self._token_after_use(token)
-            # A node's credential has no `version` until its agent has confirmed the cluster's certificates.
+            # An empty `version` means that the node has joined, but has not yet reported its CA certificates.
             is_reserved = any(
                 not each.version and each.created_seconds > new.created_seconds - _NAME_RESERVATION_SECONDS
                 for each in before
@@ -147,8 +147,8 @@ class CredentialManager:
                     f'another machine is node "{name}": give this one its own --name or, if it replaces that '
                     f"one, run `orchestra revoke node/{name}`"
                 )
-            # A node that an administrator adds does not replace earlier credentials with its name. When the
-            # agents connect, the master that runs the controllers decides which of them keeps the name.
+            # If an administrator adds the node, earlier credentials with its name stay valid. Should two
+            # agents then connect under that name, the second is refused while the first is connected.
             written, removed = self.plan_addition(new, before if token else ())
             return [*written, *used], removed
 

@@ -130,13 +130,13 @@ class LeaderService:
         Raises: NotLeader, LeaseNotFound, StoreUnavailable.
         """
         housekeeping = self._require_housekeeping()
-        # `confirmation.asked_at` is a time after which a majority has confirmed the leadership. Any later
-        # leader starts its lease timers after that time, and adds a margin to them. `covers(now)` is true
-        # while `now` is within that margin of `asked_at`, so that no later leader expires the lease early.
+        # A renewal normally needs a read barrier, because a new leader that has not seen the renewal would
+        # expire the lease too early. But every new leader adds 50 ms (CONFIRMATION_VALID_NS) to all leases.
+        # So once a renewal has passed a barrier, others need none until 50 ms after that renewal started.
+        # `confirmation.asked_at` is that start, and `covers(now)` says whether `now` is within the 50 ms.
         confirmation = housekeeping.confirmation
         now = confirmation.now()
-        # The renewal needs no read barrier if the leadership was confirmed a moment ago. But all committed
-        # entries have to be applied, because one of them might revoke the lease.
+        # All committed entries also have to be applied, because one of them might revoke the lease.
         if (
             confirmation.covers(now)
             and self._core.applied == self._core.commit

@@ -281,7 +281,8 @@ def _restore_machine(
             raise StorageError(f"{snapshots.path(index)}: it is the snapshot at {mark.index}; rename it back")
         return mark, machine
     try:
-        # The mark after which this member's log first began. Its index is 0 unless a backup was restored.
+        # The identity file records the mark with which this directory was created. Its index is 0, unless
+        # the directory was restored from a backup. Then the backup's data was only in a snapshot, now lost.
         beginning = decode_mark(identity.beginning)
     except DecodeError as error:
         raise Damaged(

@@ -79,8 +79,8 @@ class ClaimResize(LookupPlugin["storage.PersistentVolumeClaim"]):
         if storage_bytes(claim.spec.resources.requests) <= current_bytes:
             return
         if old.status.phase != "Bound":
-            # This refuses a write through Kubernetes' REST API. A write through Orchestra's own gRPC API gets
-            # a warning instead and goes on to the next check, because Orchestra 0.4.0 accepted it.
+            # This raises for a write through Kubernetes' REST API. A write through Orchestra's own gRPC API
+            # only gets a warning, to stay compatible with Orchestra 0.4.0, which did not have this check.
             request.refuse_if_strict("Only bound persistent volume claims can be expanded")
         name = storage_class_name_of(claim)
         storage_class = await self._lookups.get(request, STORAGE_CLASS, name) if name else None
