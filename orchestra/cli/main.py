@@ -154,8 +154,9 @@ def _run_command_line(arguments: Sequence[str]) -> int:
 
 
 def _run_request(invocation: Invocation) -> int:
-    """Runs a command: on a blocking socket if it only makes a few reads, and otherwise on asyncio."""
-    # `run_blocking` returns None if the blocking client was not sufficient. The command then starts again.
+    """Runs a command that is not standalone. Returns the exit code."""
+    # A command that only reads a few objects first tries a blocking socket, to avoid the slow import of
+    # asyncio. If that returns None, as for a list with several pages, the command runs again on asyncio.
     code = invocation.run_blocking() if invocation.is_short_read else None
     if code is not None:
         return code
@@ -374,8 +375,8 @@ if __name__ == "__main__":
     from orchestra.base.startup.fast_imports import use_fast_imports
     from orchestra.base.startup.garbage_collection import skip_last_collections
 
-    # The "collections" are the runs of Python's cycle collector, now and at the exit. Omitting them saves
-    # time, and so does the shortcut for imports, which loads modules directly from their .pyc files.
+    # These calls save time. They suspend Python's cycle collector during the start, load modules directly
+    # from their .pyc files, and skip the garbage collection that Python does when it exits.
     pause_collections()
     use_fast_imports()
     skip_last_collections()

@@ -1,9 +1,10 @@
 """Decides whether and when a master splits into several processes, and runs the control plane accordingly.
 
-`run.py` starts `run_control_plane`. A master that stays one process runs the control plane (scheduler,
-controllers and agents' sessions) itself. Otherwise it loads `processes/`, which moves the control plane and
-the API into child processes. With `--processes=auto`, the number of processes follows from the machine's
-resources, and the split waits until the cluster has `split_nodes` nodes. See docs/processes.md.
+`run.py` starts `run_control_plane`. The control plane is the scheduler, the controllers, and the server side
+of the gRPC streams from the nodes' agents (kubelets). A master that stays one process runs it itself. A
+master that splits moves it and the API into child processes. With `--processes=auto`, the number of processes
+follows from the machine's resources, and the split waits until the cluster has `split_nodes` nodes. See
+docs/processes.md.
 
 `MasterParts` holds the components of the master's process, and its `backend` has the key-value store and the
 leader election. The `LeaderRunner` takes part in that election, and runs the control plane while it has won.

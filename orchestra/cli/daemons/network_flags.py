@@ -2,8 +2,10 @@
 
 `orchestra master` converts them to settings. `orchestra up`, which runs a cluster on this machine, takes the
 same flags, and passes them on to the masters (control plane servers) that it starts. The argument `options`
-has an attribute with the value of each flag. A flag's `check` validates only a value from a configuration
-file or an environment variable. `requested_ranges` validates the final values, wherever they come from.
+has an attribute with the value of each flag.
+
+A flag can also be set in a configuration file or an environment variable. Only then is its `check` called, so
+that the error can name that source. `requested_ranges` validates all values, including the command line's.
 """
 
 from collections.abc import Callable

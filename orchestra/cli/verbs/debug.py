@@ -30,7 +30,10 @@ def _random_suffix() -> str:
 
 
 def _container_from_flags(session: Session, name: str) -> core.Container:
-    """Builds the debug container. Without an image and a command, it runs `sh` from the node's own files."""
+    """Builds the debug container. Without an image and a command, it runs `sh`.
+
+    Unlike in Kubernetes, a container needs no image: it then runs a program that is installed on the node.
+    """
     options = session.options
     words = session.trailing_arguments or ([] if options.image else [_SHELL])
     container = generated.container(
@@ -67,7 +70,7 @@ async def _debug(session: Session) -> int:
 async def _add_ephemeral_container(session: Session, word: str) -> tuple[core.Pod, str]:
     """Adds an ephemeral container to the pod that `word` names. Returns the pod and the container's name."""
     options = session.options
-    # If `word` names a workload or a Service, this picks one of its pods. The named object is not needed.
+    # If `word` names a workload or a Service, this picks one of its pods.
     pod, _ = await pod_named(session, word)
     name = options.container
     if not name:

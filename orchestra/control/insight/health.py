@@ -34,8 +34,8 @@ from orchestra.pb.insight_v1_pb2 import BAD, BUSY, FAILED, IDLE, LEAVING, WELL, 
 
 # A pod that is still not ready after this long is BAD, even if nothing has failed.
 READY_GRACE_NS: Final = 120 * NS_PER_SECOND
-# The same for a pod whose volume cannot be mounted. A Helm chart's ConfigMap may be created just after its
-# pod.
+# The same for a pod whose volume cannot be mounted. It is not 0, because a ConfigMap that the pod mounts may
+# be created just after the pod, as when a Helm chart is installed.
 MOUNT_GRACE_NS: Final = 10 * NS_PER_SECOND
 # A container that keeps crashing is briefly ready. Its pod is WELL only this long after the last restart.
 STEADY_NS: Final = 60 * NS_PER_SECOND
@@ -203,9 +203,9 @@ def of_node(node: core.Node) -> Health:
 
 
 def copies_of(volume: storage.PersistentVolume) -> Copies:
-    """Returns the record of a volume's copy on another node and of its snapshots, from its annotation.
+    """Parses the annotation in which Orchestra records a volume's snapshots, replica and running operation.
 
-    A corrupt record counts as empty here. `orchestra doctor`, which checks a cluster for faults, reports it.
+    A corrupt annotation counts as empty. `orchestra doctor`, which checks a cluster for faults, reports it.
     """
     try:
         return read_copies(volume)
@@ -223,8 +223,8 @@ def of_claim(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVol
     # `volume_findings` gives the volume's faults, as `orchestra doctor` reports them.
     if any(volume_findings([volume])):
         return Health(BAD, "At risk")
-    # The copy, move or restore that is in progress. `node_of` returns "" unless Orchestra has provisioned the
-    # volume on a node. `title` describes the task, as in "move to n2".
+    # Orchestra can copy, move or restore a volume that it has provisioned on a node's disk. For any other
+    # volume, `node_of` returns "". `title` describes the running operation, as in "move to n2".
     task = copies_of(volume).task if volumes.node_of(volume) else None
     if task is not None:
         return Health(BUSY, title(task).capitalize())

@@ -35,13 +35,12 @@ async def ensure_haproxy(bundles: BundleBuilder, remote: RemoteHost, *, dry_run:
         if dry_run:
             remote.show_note("would look for a newer HAProxy" if installed else "would get HAProxy")
             return
-        # `part` is an archive with HAProxy for the architecture of the host's user space. If the download
-        # fails, a host that has none yet gets the last one that the user's computer has cached.
-        part = await bundles.haproxy(remote.facts.user_arch, may_be_old=not installed)
-        if part.name != installed:
+        # If the download fails, `may_be_old` allows an older archive from the cache on the user's computer.
+        archive = await bundles.haproxy(remote.facts.user_arch, may_be_old=not installed)
+        if archive.name != installed:
             remote.show_step("copying HAProxy")
-            await releases.add_haproxy(remote.shell, part)
-            # The host's progress line: it is idle until the command gets to its next step.
+            await releases.add_haproxy(remote.shell, archive)
+            # This replaces "copying HAProxy", and stays until `orchestra fleet` works on this host again.
             remote.show_step("waits for its turn")
             if installed:
                 remote.show_note("has a newer HAProxy, which a running proxy takes at its next reload")

@@ -53,7 +53,7 @@ def load_state(path: Path) -> SupervisorState:
     try:
         stored = json.loads(path.read_bytes())
     except (FileNotFoundError, ValueError):
-        # A power cut leaves an empty file where /run is on a disk.
+        # The file is in /run. If that is on a disk and not a tmpfs, a power failure can leave the file empty.
         return SupervisorState()
     state = SupervisorState(**{name: stored[name] for name in SupervisorState._fields if name in stored})
     if not is_alive(state.supervisor):

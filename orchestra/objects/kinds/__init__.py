@@ -66,7 +66,7 @@ if TYPE_CHECKING:
     # named without an argument, as in `kind: Kind`, stands for any kind.
     ObjectT = TypeVar("ObjectT", bound=ApiObject, default=ApiObject)
     ObjectT_co = TypeVar("ObjectT_co", bound=ApiObject, default=ApiObject, covariant=True)
-    # For the client's methods, which also take a kind's name or a manifest. Their result is then unchecked.
+    # For client methods that accept a Kind or a string. With a string, the type of the result is Any.
     ObjectOrAnyT = TypeVar("ObjectOrAnyT", bound=ApiObject, default=Any)
 else:
     from typing import TypeVar
@@ -185,7 +185,7 @@ class AddedKind(Kind["custom.CustomObject"]):
     It has only names, and no version or schema, so the instance stays valid when the definition changes. Its
     `api_version` is just "GROUP/". `registry.Registry.definition` returns the current versions and schemas.
     The objects are CustomObject messages, each with its own apiVersion. Their store keys include the API
-    group. If one process runs masters of several clusters, they share the instance.
+    group.
     """
 
     is_built_in = False

@@ -44,12 +44,12 @@ def bare_template(template: core.PodTemplateSpec) -> core.PodTemplateSpec:
 def forget_copied_requests(
     new: core.PodTemplateSpec, old: core.PodTemplateSpec, stated: core.PodTemplateSpec
 ) -> None:
-    """Removes from `new` each resource request that is only a copy of a limit which the update changes.
+    """Removes from `new` the resource requests that were copied from limits, if those limits now change.
 
     Earlier releases copied limits into missing requests when they stored a template. Such a copy would
-    prevent lowering the limit, and would not follow when the limit is raised. `old` is the stored template,
-    and `new` is that template with the patch applied. `stated` is the template as the user wrote it; the
-    requests in it always stay.
+    prevent lowering the limit, and would not follow when the limit is raised. `stated` is the template in the
+    manifest that the user applies, `old` is the stored template, and `new` is the result of merging the two.
+    A request counts as a copy if it equals the limit in `old`, and `stated` does not set it.
     """
     before = {container.name: container.resources for container in _containers(old)}
     written = {container.name: container.resources for container in _containers(stated)}

@@ -12,9 +12,10 @@ from orchestra.store.raft.model import Configuration
 def reached_by_majority(configuration: Configuration, reached: Mapping[int, int]) -> int:
     """Returns the highest value that a majority of the voters has reached or exceeded.
 
-    `reached` maps member ids to a log index, or to the number of the last round of heartbeats that the member
-    has answered, by which a leader confirms that it still leads before it serves a read. A missing member
-    counts as 0. Source: paper §5.3 (commit), §6 (joint consensus).
+    `reached` maps member ids to values, and a missing member counts as 0. For the commit index, the values
+    are log indexes. For reads, they are the numbers of the last heartbeat round that each member has
+    answered: before it serves a read, a leader needs answers from a majority to confirm that it still leads.
+    Source: paper §5.3 (commit), §6 (joint consensus).
     """
     index = _reached_by_majority_of(configuration.voters, reached)
     return (

@@ -17,7 +17,7 @@ class MemberSettings:
     # The size of one file of the write-ahead log.
     segment_bytes: int = SEGMENT_BYTES
     # A snapshot is taken when the log has grown by this many bytes, or this many entries, since the last one.
-    # Both thresholds are raised for a large store, so that it is not written again for a few changes.
+    # A snapshot writes the whole store, so for a large store both thresholds grow with the snapshot's size.
     snapshot_log_bytes: int = 64 * 1024 * 1024
     snapshot_log_entries: int = 100_000
     # How many past revisions the store keeps.

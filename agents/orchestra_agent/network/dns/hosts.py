@@ -66,8 +66,8 @@ class HostIndex:
         if key not in self._hosts:
             hosts = self._read_slices(key, with_unready=False)
             if not hosts and self._catalog.offline:
-                # The catalog was loaded from disk and no master has confirmed it, so unready endpoints may be
-                # ready by now. The forwarding of Service traffic also falls back to unready endpoints then.
+                # The catalog was loaded from this node's disk, and the control plane has not sent the current
+                # EndpointSlices yet. So endpoints that were saved as unready may be ready by now.
                 hosts = self._read_slices(key, with_unready=True)
             self._hosts[key] = hosts
         return self._hosts[key]

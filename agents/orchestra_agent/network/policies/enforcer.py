@@ -140,8 +140,8 @@ class Enforcer:
     def set_pod(self, pod: core.Pod, number: int | None) -> None:
         """Adds or replaces a pod that has no `hostNetwork`.
 
-        Its number is None until it has an address. It is 0 if the pod was nevertheless started in the node's
-        network namespace, where no policy can be enforced.
+        `number` is None until the pod has an address. It is 0 if the pod has no address of its own because it
+        was started in the node's network namespace. No policy can be enforced for such a pod.
         """
         had_number = self.pods.has_number(pod.metadata.uid)
         affects_table = self.pods.set_pod(pod, number)
@@ -269,7 +269,7 @@ class Enforcer:
         return self._installer.model.refusals.get(entry.number or 0, "") if self._installer else ""
 
     def _warn_of_unenforced_pods(self) -> None:
-        """Records an Event for each pod whose policies have ceased to work as they are written."""
+        """Records an Event for each pod whose policies cannot be enforced or cannot be installed."""
         for entry, _ in self.pods.all_selected():
             warning = ""
             # On a node without any pod network, the control plane records this warning instead.
@@ -362,7 +362,7 @@ class Enforcer:
             return False
         if self._was_modified:
             return True
-        # The IP version 0 stands for nftables' family `inet`.
+        # The first argument selects the nftables family: 4 for `ip`, 6 for `ip6`, and 0 for `inet`.
         return needs_check and not all(nftables.has_rules(0, name, MAIN_CHAIN) for name in names)
 
     async def _end_forbidden_connections(self) -> None:
@@ -409,7 +409,7 @@ class Enforcer:
                 for device, drop, packets in drops:
                     if device in uid_by_device:
                         aggregator.add(uid_by_device[device], drop, packets)
-            # A `drop` identifies one kind of dropped traffic. The aggregator limits how often it is reported.
+            # A `drop` is (direction, peer, protocol, port). The aggregator limits how often each is reported.
             for uid, drop, packets in aggregator.due(pods, time.monotonic()):
                 entry, pod_policies = pods[uid]
                 # The names of the policies that restrict the pod's traffic in that direction.

@@ -56,10 +56,11 @@ class MirroringReconciler:
         self._rate_limiter = TokenBucketLimiter(
             max(1, context.settings.slice_writes_per_second // 2), _BURST_SECONDS
         )
-        # The Services that have taken a token from the rate limiter while it had none left. Each waits until
-        # the limiter has regained that token, and then writes without taking another.
+        # The Services whose write was postponed by the rate limiter. Their token is already reserved, so they
+        # take no second one when they are reconciled again.
         self._prepaid: set[Key] = set()
-        # Postpones writes further while `bursts.is_active` says that very many pods are changing.
+        # A second, stricter rate limit. It applies only during a burst of pod changes, as when hundreds of
+        # nodes are lost.
         self._burst_throttle = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
         self._services = context.informers.of(SERVICE)
         self._endpoints = context.informers.of(ENDPOINTS)

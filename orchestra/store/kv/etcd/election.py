@@ -193,7 +193,7 @@ class EtcdElection:
             requested_ns = self._clock.monotonic_ns()
             self._lease = await self._store.lease_grant(self._ttl_seconds)
             self._renewed_ns = requested_ns
-        # The field "term" grows from one term to the next. It is lower than the term's `EtcdTerm.revision`.
+        # "term" numbers the terms in increasing order, for information only: the election does not read it.
         value = {"name": self._me.name, "address": self._me.address, "term": revision}
         absent = Compare(LEADER_KEY, CompareTarget.CREATE, CompareResult.EQUAL, 0)
         put = Put(LEADER_KEY, json.dumps(value).encode(), self._lease)

@@ -7,9 +7,9 @@ and is repeated in a thread if it exceeds that.
 CEL evaluation is synchronous, but the variable `authorizer` needs an asynchronous authorization check. So an
 evaluation is aborted at each new check, and repeated once the decision is known.
 
-A "form" (a `Resource`) is one API group and version in which a kind is served. Its `stored` is the `Kind` of
-the objects in the store. The argument `form` is the one in which the expressions see the objects. "Programs"
-are the compiled expressions of one webhook or policy.
+A "form" (class `Resource`) is a kind in one API version, such as Deployment in apps/v1, and `form.stored` is
+the `Kind` as which the server stores its objects. The expressions see the objects converted to the version of
+the argument `form`. "Programs" are the compiled expressions of one webhook or policy.
 
 `Attributes` describes the request: its `form` is the one that the client used, and its `author` is the user
 who makes it. Its `snapshot` is an immutable view of all webhook configurations and admission policies, which

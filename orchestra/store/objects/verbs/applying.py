@@ -4,9 +4,10 @@
 but runs in the API server; Orchestra's gRPC API calls it. `server_apply` is Kubernetes' server-side apply,
 whose merge rules are in `orchestra.objects.ownership`. Both create the object if it does not exist.
 
-A `Resource`, also called a "form" or a "view", is a kind as one API version serves it. `write_options.view`
-is that of the request. A `WriteScope` is the context in which managed fields are recorded: the field manager,
-the `form`, the subresource and the time. "Packed" managed fields are in the store's compressed encoding.
+A `Resource` is a kind in one API version, such as Deployment in apps/v1. Variables named `form` or `view`
+hold a Resource; `write_options.view` is the one that the request addresses. A `WriteScope` has what is needed
+to record managed fields: the field manager, the Resource, the subresource and the time. "Packed" managed
+fields are in the store's compressed encoding.
 
 The base class `Writer` provides these helpers:
 
@@ -226,7 +227,7 @@ def _merge_manifest(
         # `waking_replicas` returns that number, or 0 for any other workload.
         if kind_of(new) in SCALE_TO_ZERO_KINDS and waking_replicas(new) and sets_zero_replicas(config):
             # The manifest now asks for zero replicas explicitly, so traffic must not start the workload
-            # again. This value makes the update remove the annotation.
+            # again. STAYS_DOWN is a marker: a later step of this update sees it, and removes the annotation.
             new.metadata.annotations[ASLEEP] = STAYS_DOWN
         return new, packed_managed_fields
     # Only an apply of a whole object can create one.
