@@ -86,7 +86,8 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
             warn=on_warning,
         )
         self._field_manager = field_manager
-        # The CRDs that this client has written and not yet seen served. Calls for their kinds wait for that.
+        # The names of the CRDs that this client has just written, by the (apiVersion, kind) that they define.
+        # A call for such a kind first waits until the server serves it.
         self._definitions = {}
 
     @property
@@ -124,7 +125,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
     ) -> ObjectOrAnyT:
         """Returns one object; namespace is "" for cluster-scoped kinds.
 
-        Raises: NotFound, also for the subresource.
+        Raises: NotFound if the object does not exist, or if its kind has no such subresource.
         """
         request = api.GetRequest(namespace=namespace, name=name, subresource=subresource, **kind_fields(kind))
         answer = await self._call(

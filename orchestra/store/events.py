@@ -31,7 +31,7 @@ EventType = Literal["Normal", "Warning"]
 WINDOW_SECONDS = 600
 # The most Events that wait to be written. Beyond that, the oldest are dropped.
 QUEUE_BOUND = 1000
-# The limit on the number of events that are remembered to detect repeats, and on that of token buckets.
+# The most entries in each of two LRU caches: the recent events, to detect repeats, and the token buckets.
 REMEMBERED_MAX = 4096
 BATCH_SIZE = 100
 MESSAGE_LENGTH_MAX = 1024
@@ -44,9 +44,8 @@ REFILL_SECONDS = 300
 REFILL_SECONDS_BY_REASON = {POLICY_DROPPED_REASON: 10}
 # The refill interval for a group of objects that share their limits (see `EventRecorder.rate_limit_group`).
 SHARED_REFILL_SECONDS = 30
-# Every pod has several Normal events with these reasons, so they also share one cluster-wide rate limit. It
-# replaces Kubernetes' client-side limits, which let its scheduler and controllers write only a few dozen
-# events per second.
+# Every pod has several Normal events with these reasons, so they also share one cluster-wide rate limit.
+# Kubernetes needs none, because its scheduler and controllers are throttled by their API clients' QPS limits.
 ROUTINE_REASONS = frozenset(
     (
         "SuccessfulCreate",
@@ -160,8 +159,8 @@ class EventRecorder:
         # By the name of a field of RecorderStatus.
         self._counts: Counter[str] = Counter()
         # Returns the name of a group of objects that share their rate limits, or "" if the object has its
-        # own. The pods of a workload that scales to zero when idle form a group, because each of its many
-        # new pods would otherwise get a full burst.
+        # own. The master sets it to group the pods of a workload that is scaled to zero whenever it is idle.
+        # Each scale-up creates new pods, and each of them would otherwise be allowed BURST more events.
         self.rate_limit_group: Callable[[ApiObject], str] = lambda obj: ""
 
     def status(self) -> RecorderStatus:

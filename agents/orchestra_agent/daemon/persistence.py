@@ -18,8 +18,8 @@ from orchestra_agent.pod_model.lifecycle.unknown_exits import REBOOTED, SPAWNER_
 from orchestra_agent.pod_model.spec.configs import ConfigCache
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
-# The shortest interval between writes of the Services and endpoints. Pods that keep failing must not wear out
-# an SD card.
+# The shortest interval between writes of the Services and endpoints. A crash-looping pod changes its endpoint
+# again and again, and writing each change would wear out a disk such as an SD card.
 _SERVICES_INTERVAL_S: Final = 30.0
 
 

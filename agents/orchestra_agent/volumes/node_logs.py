@@ -30,7 +30,8 @@ _NAME_MAX: Final = 255
 def prepare(node_logs: Path) -> None:
     """Creates the subfolders of the log folder.
 
-    Call it before the container runtime starts, which hides these folders from containers only if they exist.
+    Call it before the container runtime starts. The runtime keeps containers from seeing these subfolders,
+    but only if they already exist.
     """
     try:
         (node_logs / _CONTAINERS).mkdir(parents=True, exist_ok=True)
@@ -109,9 +110,8 @@ def remove_container_links(folder: Path, *, all_of_them: bool = False) -> None:
 def unpublish(link: Path) -> None:
     """Removes a pod's logs and their symlinks from the node's folder."""
     folder = published_folder(link)
-    # Remove only a folder that was created for this pod: a pod that runs without Linux namespaces can reach
-    # the link, and point it elsewhere. The names of that folder and of the pod's own directory both end with
-    # the pod's uid.
+    # On a node without Linux namespaces, pods see the agent's files and could point the link elsewhere. So
+    # check that the folder is this pod's: its name, like that of the link's directory, ends with the pod uid.
     if (
         folder
         and folder.parent.name == _PODS

@@ -30,8 +30,9 @@ from orchestra.store.objects.admission.attributes import ObjectType
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 
 TOKEN_SECONDS_MAX: Final = 1 << 32
-# The lifetime of a token that is mounted in a pod. As in Kubernetes, it is renewed often but lasts long,
-# because programs may read it only once, and a master's clock may jump. It is bound to its pod in any case.
+# The lifetime of a token that is mounted in a pod. As in Kubernetes, the file is replaced long before the
+# token expires. The long lifetime helps programs that read the file only once, and keeps the token valid if a
+# master's clock jumps ahead. Deleting the pod still invalidates the token.
 MOUNTED_SECONDS: Final = 365 * 86400
 # The kinds that a token can be bound to.
 BOUND_KINDS: Final = (POD, SECRET, NODE)
@@ -79,8 +80,8 @@ async def admit_token_request(
     metadata = request.metadata
     metadata.namespace = metadata.namespace or namespace
     metadata.name = metadata.name or account
-    # For a node, admission may use this master's cache without waiting. A node calls the leader, whose cache
-    # is at least as new as the binding of the node's pod.
+    # `trusts_cache` skips refreshing the cached webhook and policy configurations if none of them matches.
+    # That is safe for a node: it calls the leader, whose cache is no older than the scheduling of the pod.
     is_node = bool(CALLER.get().user.node)
     reviewed: authentication.TokenRequest = await objects.review_dispatcher.review_subresource(
         SERVICE_ACCOUNT, "token", namespace, account, _TOKEN_REQUEST, request,
@@ -143,8 +144,8 @@ def first_token_signer(gate: Gate, objects: ObjectStore, informers: Informers) -
     node = caller.user.node
     # This is the user system:node:NAME, against which admission rules are matched.
     author = authors.node_author(caller.user.node)
-    # These are the IDs of the node's credentials. If another master relays the agent's stream, the call has
-    # no node credential, so look it up by the node's name.
+    # The token records the ID of the node's credential. An agent that reaches the leader through another
+    # master has no `caller.credential`, so the ID is looked up by node name, which must give exactly one.
     holders = (caller.credential,) if caller.credential else gate.credential_cache.by_node.get(node, ())
     if not node or len(holders) != 1:
         return no_token

@@ -53,8 +53,8 @@ def _machine_findings(purpose: MachinePurpose, cluster: ClusterChecks) -> list[F
     found = host_findings(facts, purpose)
     # What an agent would lack if the current user ran it without root.
     found += rootless_findings(purpose)
-    # Whether the HTTP proxy of the agent here can serve Ingresses. `has_routes` is true if the cluster has an
-    # Ingress for Orchestra's own ingress controller.
+    # A node serves Ingresses with HAProxy. This checks that HAProxy is available and its ports are reachable.
+    # `has_routes` is true if the cluster has an Ingress for Orchestra's own ingress controller.
     found += route_findings(facts, purpose, has_routes=cluster.has_routes)
     # `clock` is the offset of a master's clock from this machine's.
     if cluster.clock is not None:
@@ -158,8 +158,8 @@ def _examine_machine(session: Session, cluster: ClusterChecks) -> tuple[_DoctorR
     options = session.options
     # The roles that run or are configured on this machine, and the problems of their configuration.
     purpose, setup_findings = local_purpose()
-    # If no role is installed here, a client with a configured server is checked for no role. Any other
-    # machine is checked for both, since it may be about to join a cluster.
+    # These apply if no role is installed or given with --role. If the user has configured an API server, the
+    # machine counts as a mere client. Otherwise it may be about to join a cluster, so both roles are checked.
     default_roles = () if session.settings.is_server_configured else ROLES
     purpose = replace(purpose, roles=frozenset(options.role or purpose.roles or default_roles))
     found = _machine_findings(purpose, cluster)

@@ -100,8 +100,8 @@ async def find(
                 errors.append(error)
         if errors and not (may_lack and chosen):
             raise errors[0]
-        # An index may list several images for one platform: an image that Orchestra builds without a base
-        # image uses the node's Python, so there is one for each version of Python.
+        # Keep all images of a chosen platform. There may be several: Orchestra can build an image that has no
+        # Python and runs with the one installed on the node, and then builds one for each Python version.
         kept = {each.digest for each in root.parsed.manifests if each.platform in chosen}
         unwanted = {each.digest for each in root.parsed.manifests} - kept
 

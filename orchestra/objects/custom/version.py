@@ -1,8 +1,8 @@
 """One API version of a custom kind: its names, schema, subresources and table columns.
 
 `definition.py` creates a `CustomDefinition` from each CustomResourceDefinition, with an `AddedKind` (the
-kind's names, which all versions share) and a `CustomVersion` for each version. The store and the APIs use a
-version like the `Resource` of a built-in kind, which describes that kind in one API group and version.
+kind's names, which all versions share) and a `CustomVersion` for each version. Its base class `Resource`
+describes any kind in one API version, so the store and the APIs can treat custom and built-in kinds alike.
 
 A CustomObject keeps its "content" (everything except apiVersion, kind and metadata) as JSON bytes. An object
 is "normalized" if its content has been pruned and defaulted. Its `schemaHash` then identifies the schema that
@@ -44,8 +44,7 @@ class CustomVersion(Resource, CustomVersionForm):
     `CustomVersionForm` is the interface that server-side apply needs of it.
     """
 
-    # The CustomDefinition to which this version belongs. A definition that is replaced or deleted swaps its
-    # versions for copies in which this is a weak proxy, so that no reference cycle keeps it alive.
+    # The CustomDefinition to which this version belongs, or a `weakref.proxy` of it (see its `retire`).
     definition: Any
 
     def __init__(
@@ -94,8 +93,8 @@ class CustomVersion(Resource, CustomVersionForm):
     def schema(self) -> CustomSchema:
         """The schema, which the first access compiles."""
         schema = CustomSchema(self.props())
-        # `root` is the compiled schema, which its first access builds. That has to happen now, because
-        # `is_slow_to_load` is false once `schema` is cached.
+        # `root` compiles lazily. Force that now: once this property is cached, `is_slow_to_load` assumes that
+        # the schema is compiled.
         _ = schema.root
         return schema
 
@@ -151,7 +150,7 @@ class CustomVersion(Resource, CustomVersionForm):
         return problems
 
     def check_applied(self, obj: Any, config: Mapping[str, object], subresource: str) -> None:
-        """Refuses disallowed nulls in a server-side apply. Kubernetes drops them only in an update."""
+        """Rejects a server-side apply with a null that the schema forbids. An update would drop that null."""
         if b"null" not in obj.content:
             return
         # `config` is the applied manifest. With the status subresource, a request to it writes only `status`,

@@ -56,7 +56,7 @@ _NAME_LENGTH_MAX = 52
 class CronJobStrategy(Strategy[batch.CronJob]):
     """The strategy for CronJobs."""
 
-    # A name that is not a DNS label causes a warning, whose text says where the name is used.
+    # Fills in the warning about a CronJob name that is not a DNS label: "this is used in ...".
     name_is_used_in = "Pod names and hostnames"
     docs = DOCS
     columns = ("NAME", "SCHEDULE", "TIMEZONE", "SUSPEND", "ACTIVE", "LAST SCHEDULE", "AGE")

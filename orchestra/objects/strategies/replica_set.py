@@ -55,7 +55,7 @@ ReplicasT = TypeVar("ReplicasT", bound="ReplicaSetLike")
 class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
     """The base class with what the strategies for ReplicaSets and ReplicationControllers share."""
 
-    # A name that is not a DNS label causes a warning, because the name is used in these places.
+    # Fills in the warning about an object name that is not a DNS label: "this is used in ...".
     name_is_used_in = "Pod names and hostnames"
     columns = ("NAME", "DESIRED", "CURRENT", "READY", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")

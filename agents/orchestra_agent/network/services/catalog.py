@@ -103,7 +103,7 @@ class ServiceCatalog:
             if key not in services:
                 self.remove_service(*key)
             elif was_offline:
-                # While offline, subscribers may also use unready endpoints, since readiness may be outdated.
+                # With `offline`, subscribers fall back to unready endpoints, so they have to choose again.
                 self._notify(key)
         for key in [key for key in self._service_of_slice if key not in slices]:
             self.remove_slice(*key)

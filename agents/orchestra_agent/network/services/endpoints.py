@@ -54,8 +54,8 @@ class ProxyRoute:
     addresses: frozenset[Address]
     # How long a client stays with its endpoint; 0 without session affinity.
     affinity_seconds: int = 0
-    # False while the proxy must not listen, because a pod that shares the node's network namespace needs the
-    # port itself. The route then only forwards the connections that were held while the Service was asleep.
+    # False while the proxy leaves the port free, so that a hostNetwork pod can bind it. The route is kept for
+    # connections that the proxy has already accepted, and that wait for the Service to scale up from zero.
     listens: bool = True
 
 
@@ -96,8 +96,8 @@ def routes_of(
         ports = node_ports(service)
     routes = []
     for proxy_port, port in ports:
-        # A `host` is a loopback address that replaces the cluster IP on this node. Without one, the port is a
-        # node port.
+        # Where cluster IPs do not work, as on a node without a pod network, the proxy serves each Service at
+        # a loopback address instead. A port with such a `host` is internal, and any other is a node port.
         policy = spec.internalTrafficPolicy if proxy_port.host else spec.externalTrafficPolicy
         is_local = policy == "Local"
         addresses = endpoints_of(port, slices, node, zone=zone, local_only=is_local, offline=offline)

@@ -101,9 +101,9 @@ class DeploymentReconciler:
         for event in plan.events:
             self._recorder.record(deployment, event.type, event.reason, event.message)
         if plan.revision is not None:
-            # Kubernetes writes the revision annotation through the status subresource. Admission is told the
-            # same here, because webhooks for the main resource do not expect this write. AUTHOR is a context
-            # variable that tells admission who makes this task's writes, and through which subresource.
+            # In Kubernetes, this annotation is written through deployments/status, so admission webhooks for
+            # plain `deployments` never see the write. To match that, present it to admission as a status
+            # write. Admission reads the writer and the subresource from the context variable AUTHOR.
             with writing_as(replace(AUTHOR.get(), subresource="status")):
                 await self._writes.mutate(key, deployment, _set_revision(plan.revision))
         if plan.status is not None:

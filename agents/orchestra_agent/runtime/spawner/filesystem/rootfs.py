@@ -1,8 +1,9 @@
 """Builds a container's root file system in its own mount namespace, between fork and exec.
 
-Its base is an image, or the node's files with the host's other file systems (read-only). On top come /proc of
-its own PID namespace, /sys, /dev/pts, the pod's /dev/shm, and the volumes. To "stage" a mount is to make it
-in a scratch directory, possibly before the container is known, and to move it into the root later.
+The root is based on an image, or on the node's own `/`, whose submounts are added read-only. On top come the
+container's own /proc, /sys, /dev/pts, the pod's /dev/shm, and the volumes. To "stage" a mount is to make it
+in a scratch directory, and to move it into the root later. A preforked process can thus make these mounts
+before it is assigned a container.
 
 `containers/child.py` calls `stage`, `build`, `mount_cgroups`, `enter` and `make_read_only`, in this order. It
 runs in a fork of the spawner, the parent process of all containers. "Node" and "host" both mean this machine.
@@ -11,7 +12,8 @@ tmpfs at `pod.path`, and `config` describes the container.
 """
 
 # The key `base` of the configuration is "image", "node" (the node's files below a writable layer), "live"
-# (the node's files without an overlay) or "programs" (an empty root with only the node's paths in `shown`).
+# (the node's files without an overlay) or "programs" (an empty root, to which only the node's programs and
+# libraries are added; `config["shown"]` lists their paths).
 # `layers` has the directories of the image's layers, and `image_volumes` the paths of its VOLUME
 # instructions. `no_devices_in_volumes` asks for nodev mounts, because no cgroup restricts the container's
 # devices. `cgroup_view` says what to mount at /sys/fs/cgroup. `security_of` returns the security settings.
@@ -19,7 +21,7 @@ tmpfs at `pod.path`, and `config` describes the container.
 #
 # Two read-only layers lie over the node's files. The "node's layer" hides /tmp, /run and `node.hidden`, the
 # data directories of Orchestra. `node.has_node_layer` is false if that layer could not be created. The pod's
-# layer, its folder `names`, has `pod.files`, such as /etc/hosts.
+# layer is the directory `{pod.path}/names`. It holds the files that `pod.files` lists, such as /etc/hosts.
 #
 # `node.overlay_options` and `node.image_options` are the mount options for an overlay of the node's files and
 # of an image. Each is "" if such an overlay does not work here. `node.upper_in_memory` and
@@ -143,7 +145,7 @@ def _build_on_node(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> l
     else:
         _mount_node_files(node, pod, config)
     if layers:
-        # The container has an image, but runs on the node's files. It gets only the image's /app.
+        # The image was built without a base image, and contains only the application, in /app.
         upper = _upper_directory(pod, config, node.image_upper_in_memory)
         app = image_rootfs.mount_app(node, layers, upper, security["read_only"])
         app.flags = MS_NODEV if config["no_devices_in_volumes"] else 0
@@ -214,7 +216,7 @@ def _mount_node_files(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -
         if path in pod.files:
             # Container engines and `ip netns exec` mount the node's resolv.conf. It must not cover the pod's.
             continue
-        # These directories are below /tmp or /run, and stay visible because Orchestra's programs are in them.
+        # If Orchestra is installed below /tmp or /run, its directories stay visible in the container.
         if path in node.program_directories:
             os.makedirs(root + path, exist_ok=True)
         mount(staged, root + path, "", MS_MOVE)
@@ -309,5 +311,6 @@ def _host_mounts(node: NodeRootfs) -> list[tuple[str, str]]:
 
 def _staging_name(path: str) -> str:
     """Returns a file name that no other path has."""
-    # A counter would not do: a name must not be a directory for one container and a file for another.
+    # All containers share the staging directory. With numbered names, one container could need a directory
+    # at a name where another has left a file.
     return path.replace("%", "%%").replace("-", "%_").replace("/", "-")
