@@ -65,10 +65,11 @@ class Endpoint:
         self.channel = open_channel(
             address, keepalive=FAILOVER_KEEPALIVE if several else None, tls=credentials.tls(address)
         )
-        # Returns the gRPC metadata for each call. None if all fields of the tuple `credentials` are empty.
+        # Returns the gRPC metadata for each call. None if the client has no credentials (a NamedTuple).
         self.metadata: Callable[[], Metadata] | None = credentials.metadata if any(credentials) else None
         if several:
-            # With this entry, a master that cannot serve a call now fails it at once, instead of waiting.
+            # HAS_OTHER_MASTERS asks a master that cannot serve a call now to fail it at once, instead of
+            # waiting, so that the client can try another master.
             self.metadata = lambda: (*credentials.metadata(), HAS_OTHER_MASTERS)
         # The status code of the liveness probe that is in flight, if any.
         self._probe: asyncio.Future[Code] | None = None
@@ -154,7 +155,8 @@ class Connection:
     master may have executed is never sent twice.
 
     Once all addresses were tried, retries back off with jitter. They end at the call's deadline or after
-    `retry_seconds`. With several masters of which any answers, they go on for at least ELECTION_SECONDS.
+    `retry_seconds`. If there are several masters and one has answered with an error, they may be electing a
+    leader, so `retry_seconds` is raised to at least ELECTION_SECONDS.
     """
 
     def __init__(

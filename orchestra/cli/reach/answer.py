@@ -11,9 +11,9 @@ rule's `from` or `to`. A RuleMatch has the rule's closest `peer`, how well that 
 the rule allows the port (`has_port`).
 
 Nodes translate addresses, so a path has its connection twice: `leaving` as the egress policies see it, and
-`arriving` as the ingress policies see it. A connection's `version` is its IP version. The `end` of a path's
-target is its TrafficEndpoint, and the `entry` is the node and port that the client dials, for a node port or
-a hostPort.
+`arriving` as the ingress policies see it. A connection's `version` is its IP version. `target.end` is the
+TrafficEndpoint at which a path ends. If the client connects to a node port or a hostPort, `target.entry` is
+that node and port.
 
 `cluster` holds the objects that the command has read, and its `note` adds a sentence to the report.
 """
@@ -91,8 +91,8 @@ class ConnectionGroup:
 
 def evaluate_paths(cluster: ReachabilityReader, paths: Iterable[Path]) -> list[ConnectionGroup]:
     """Evaluates the paths and groups them by their verdicts. Dropped connections come first."""
-    # `api_servers` has the address and port of each master's API. An egress rule that allows port 443 or 6443
-    # at such an address also allows the API's port, whatever its number.
+    # Policies written for Kubernetes allow its API on port 443 or 6443. Orchestra lets such an egress rule
+    # cover the real port of its API servers too, so the evaluator needs their addresses and ports.
     evaluator = PolicyEvaluator(
         cluster.policies, pods=(), namespaces=cluster.namespaces, api_servers=cluster.api_servers
     )
@@ -212,6 +212,8 @@ def _describe_route(path: Path) -> str:
     if target.service:
         steps.append(f"service {name_of(target.service)}")
     if path.arriving.destination.role is not Role.POD or seen_source == path.leaving.source:
+        # There is no source address translation to report. An external client of a Service keeps its address
+        # only if it connects at the pod's own node, so the text says that.
         if (
             seen_source.role is Role.OUTSIDE
             and target.service
@@ -220,6 +222,7 @@ def _describe_route(path: Path) -> str:
         ):
             return f"{steps[0]} at the pod's own node"
         return " and ".join(steps)
+    # The destination pod sees an address of a node as the source.
     address = address_of(seen_source, path.arriving.version) or "its address"
     if path.leaving.source.role is Role.NODE and not target.entry:
         return f"{' and '.join(steps) or 'the pod network'}, where the node has the address {address}"

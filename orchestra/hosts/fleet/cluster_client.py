@@ -207,7 +207,7 @@ class SshClusterClient:
             "nodeName": node,
             "restartPolicy": "Never",
             "tolerations": [{"operator": "Exists"}],
-            # Orchestra runs a container without an image on the node's own files.
+            # In Orchestra the image is optional. Without one, the container runs the node's own `true`.
             "containers": [{"name": "check", "command": ["true"]}],
         }
         manifest = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}

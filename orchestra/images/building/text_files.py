@@ -31,9 +31,10 @@ def lines_of(file: Path) -> list[str]:
     if file.stat().st_size > _BYTES_MAX:
         raise BuildError(f"cannot read {file}: it is larger than {_BYTES_MAX >> 20} MiB")
     data = file.read_bytes()
-    # PowerShell's `>>` appends UTF-16 to any file, and other shells append single bytes to any file.
+    # Appending with `>>` can mix encodings: PowerShell appends UTF-16 even to a UTF-8 file, and other shells
+    # append 8-bit text even to a UTF-16 file.
     mixed = BuildError(f"cannot read {file}: it is not text, or it mixes encodings; save it as UTF-8")
-    # A line of little-endian UTF-16 ends with the bytes "\n\0", so a final "\n" was appended as single bytes.
+    # A line of little-endian UTF-16 ends with the bytes "\n\0", so a final "\n" was appended as 8-bit text.
     if data.startswith(codecs.BOM_UTF16_LE) and data.endswith(b"\n"):
         raise mixed
     try:
@@ -51,7 +52,8 @@ def lines_of(file: Path) -> list[str]:
 
 def _as_utf_8(comment: re.Match[bytes]) -> bytes:
     """Replaces each byte of a comment that is not UTF-8 with `?`."""
-    # A `#` after a space may be part of an ignore pattern. There `?` is a wildcard, so it still matches.
+    # What looks like a comment may belong to a pattern of an ignore file, such as `notes #é.txt` in Latin-1.
+    # That becomes `notes #?.txt`, which still matches the file, because `?` is a wildcard.
     return re.sub("[\udc80-\udcff]", "?", comment[0].decode(errors="surrogateescape")).encode()
 
 

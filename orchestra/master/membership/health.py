@@ -88,8 +88,8 @@ class MemberHealth:
         conditions = {
             address: diagnose_silent_member(info.id, address, answer) for address, answer in answers.items()
         }
-        # Use the diagnosis for an address at which the member itself has answered, and not another master or
-        # nothing. If there is none, use that for its first address.
+        # An address may be unreachable, or belong to another master by now. So prefer the diagnosis for an
+        # address at which this very member has answered, and fall back to that for its first address.
         own = (
             conditions[address]
             for address, answer in answers.items()

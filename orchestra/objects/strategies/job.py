@@ -187,8 +187,7 @@ def _generate_labels(job: batch.Job) -> None:
     output of `get -o yaml`.
     """
     labels = job.spec.template.metadata.labels
-    # A name that is not a valid label value is not copied into labels, where validation would reject it
-    # again.
+    # An invalid name is kept out of the labels, so that the user gets an error only for the name itself.
     if (
         not job.spec.manualSelector
         and job.spec.HasField("template")

@@ -21,8 +21,8 @@ from orchestra.store.mvcc.errors import (
 from orchestra.store.mvcc.keyindex import in_range
 from orchestra.store.mvcc.model import Compare, CompareTarget, DeleteRange, Op, Put, Range, Txn
 
-# The most comparisons in a transaction, and the most operations in each of its branches. A nested transaction
-# may use only what is left after the longest of these three lists in each enclosing transaction.
+# The limit on a transaction's size, which is the length of the longest of its lists `compare`, `success` and
+# `failure`. A nested transaction's size is added to the sizes of the transactions that enclose it.
 MAX_OPERATIONS = 128
 # The most levels of nested transactions.
 MAX_DEPTH = 16

@@ -6,9 +6,9 @@ which ends with `PodWriter`. These also provide `_retrier`, whose `read` fetches
 `_lister`, which reads pages of entries, `_filter`, which builds the `Filter` that selects a list's objects,
 and `_custom`, which converts custom objects (those of CustomResourceDefinitions) and encodes them.
 
-A "form" (a `Resource`) is one API group and version in which a kind is served, and its `stored` is that kind.
-It matters here for custom objects, which are converted when they are read in another version than the stored
-one.
+The parameter `form` is a `Resource`: a kind in one API group and version, as a client requests it.
+`form.stored` is the `Kind` under which its objects are stored. Custom objects are converted to the form's
+version when they are read, if they are stored in another.
 """
 
 import random
@@ -73,9 +73,9 @@ class ObjectStore(PodWriter):
     authorize: implements the CEL variable `authorizer` of admission policies and match conditions.
     author: returns the user who makes the current write. The default reads a context variable.
     encrypts: returns whether `store` encrypts the objects of a kind.
-    configurations, defined, webhooks: the cache of admission configurations, the tracker of
-        CustomResourceDefinitions and the webhook dispatcher. `guarded` passes them to share them with the new
-        store.
+    configurations: the cache of admission webhook and policy configurations.
+    defined: tracks the CustomResourceDefinitions.
+    webhooks: calls the admission webhooks.
     """
 
     def __init__(
@@ -310,8 +310,8 @@ class ObjectStore(PodWriter):
         self, kind: Kind, namespace: str, name: str, form: Resource | None = None
     ) -> autoscaling.Scale:
         """Reads an object's Scale. `form` is the version of a custom object. Raises: NotFound."""
-        # For a custom kind, a missing `form` becomes the CRD's storage version. `view` is the name that
-        # `WriteOptions` has for the form.
+        # If `form` is None for a custom kind, use the CRD's storage version. The helper for that is shared
+        # with writes, so it takes and returns the form in `WriteOptions.view`.
         form = self._with_custom_version(kind, WriteOptions(view=form)).view
         scaling.check_scalable(form or kind, name)
         obj = await self.get(kind, namespace, name)

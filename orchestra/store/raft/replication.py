@@ -8,7 +8,8 @@ the last entry that is known to match the leader's log, even if it is only in me
 The leader has a `Progress` for each follower, like etcd's tracker.Progress:
 
 - `match` and `next` are the paper's matchIndex and nextIndex.
-- `received` is the follower's `state.received` from its last heartbeat response, or 0 if that was on disk.
+- `received` is the follower's `state.received`, as of its last heartbeat response. The follower reports 0
+  instead if it has already written all those entries to disk.
 - In state PROBE the last common entry is unknown, so one append message (a probe) is sent at a time. In
   REPLICATE entries are sent without waiting, and the unanswered messages are "inflight". In SNAPSHOT the
   follower needs entries that were compacted, and gets a snapshot instead.

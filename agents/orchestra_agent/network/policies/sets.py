@@ -1,10 +1,12 @@
 """Changes and reads the sets of the NetworkPolicy table in nftables, directly over netlink.
 
-That takes a hundredth of the time of running the nft program. `installer.py` uses it. `table.py` describes
-the sets, and defines an `Element` as (key, type of its second attribute, bytes of that attribute). That type
-is NOTHING if there is no such attribute, VALUE for a map's value, LAST_KEY for the end of a range, or FLAGS
-for the element's flags. A `SetChange` is (name of a set, whether to add or else to delete, elements). A
-netlink `Request` is (message type, flags, body).
+That takes a hundredth of the time of running the nft program. `installer.py` uses it.
+
+The kernel takes a set element as a netlink attribute with its key, and optionally a second attribute. So an
+`Element` is (key, type of the second attribute, bytes of the second attribute). The type is VALUE for a map's
+value, LAST_KEY for the end of a port range, FLAGS for flags, or NOTHING if there is only the key. A
+`SetChange` is (name of a set, True to add or False to delete, elements). A netlink `Request` is (message
+type, flags, body).
 
 All methods block, and raise OSError. Source: linux/netfilter/nf_tables.h.
 """
@@ -41,8 +43,8 @@ _HEADER: Final = bytes((INET, 0, 0, 0))
 _ATTRIBUTE_HEADER_BYTES: Final = 4
 _MESSAGE_HEADER_BYTES: Final = 16
 _BATCH_OVERHEAD_BYTES: Final = 64
-# The elements of one message must fit an attribute, which holds 64 KiB. The number is even, so that the two
-# elements for the ends of an address range stay together.
+# The elements of one message must fit an attribute, which holds 64 KiB. An IP address range takes two
+# consecutive elements, its start and its end. The number is even, so that they stay in one message.
 _PER_MESSAGE: Final = 400
 
 

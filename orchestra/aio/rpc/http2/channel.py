@@ -224,7 +224,7 @@ class Http2Channel:
         """Changes the keep-alive, also for an open connection."""
         self._keepalive = keepalive
         if self._connection is not None:
-            # `origin` holds the connection's details, including its keep-alive settings.
+            # If set, `origin.keepalive` overrides the settings with which the connection was created.
             self._connection.origin.keepalive = keepalive
 
     @property

@@ -1,9 +1,11 @@
 """Renews the leases of nodes, by answering their agents' heartbeats with the message Heard.
 
-A lease here is a time-limited permission, and not a Lease object. An agent (the node daemon) runs pods that
-must never run twice, such as those of StatefulSets, only while it holds a lease. Only the leading master
-(control plane server) renews leases. It may have lost the leadership without noticing, so it first confirms
-with the store that it still leads.
+A lease here is a time-limited permission, and not a Lease object. When a node's lease expires, the node kills
+the pods of which two copies must never run at once, such as those of StatefulSets, so that they can safely be
+replaced elsewhere. The node's agent (its daemon) asks for a renewal with each heartbeat.
+
+Only the leading master (control plane server) renews leases. It may have lost the leadership without
+noticing, so it first confirms with the store that it still leads.
 """
 
 import asyncio
@@ -26,13 +28,15 @@ GATHER_SECONDS: Final = 0.1
 class LeaseRenewer:
     """Answers heartbeats in batches: one confirmation serves all heartbeats that arrived before it began.
 
+    In a large cluster, agents need longer to reconnect to a new leader. So that their leases do not expire
+    meanwhile, an "extension" is added to a lease's normal duration.
+
     Args:
         confirm: raises an ApiError unless this master is the leader.
-        pace: returns the heartbeat intervals for the cluster's current size, whether that size counts as
-            large, and the wanted extension of leases. The extension is added to a lease's normal duration, to
-            cover the time that the agents of a large cluster need to reach a new leader.
-        extend: takes that extension in milliseconds, and stores it so that a later leader waits long enough
-            for the leases to expire. It returns how much may be granted, which is less if storing fails.
+        pace: returns the settings for the cluster's current size: the extension, and whether it is large.
+        extend: writes the extension, in milliseconds, to the store, so that a later leader knows how long
+            leases may last. It returns the extension to send to the agents: its argument, or a smaller one
+            that is already stored if the write fails.
     """
 
     def __init__(

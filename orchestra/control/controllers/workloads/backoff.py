@@ -34,8 +34,7 @@ class PodBackoff:
     A new leader restores a state from the owner's status condition with the reason BackOff. A change of the
     owner's pod template resets its state. `desired_replicas` returns how many pods an owner should have.
 
-    `dependents` has the informers of the owners (`owners`) and of their pods (`cache`). This class stores one
-    state for each owner that backs off or did so recently, and at most one uid for each active pod.
+    `dependents.owners` is the informer of the workloads, and `dependents.cache` is that of their pods.
     """
 
     def __init__(

@@ -27,26 +27,27 @@ WEEK: Final = 7 * DAY
 class StateRecord:
     """One persisted record. The field names appear in the stored JSON, so they must not change.
 
-    A record is stored under a key in `Records`, which is unrelated to the field `key`. That key determines
-    the record's type, and thereby which fields it uses:
+    `Records` maps a string to each record. The form of that string determines the record's type, and thereby
+    which fields it uses:
 
     - a rate limit: `RateLimit.key`;
     - a wait, which is a back-off after a failure: "wait" for all orders, "wait/host/HOST" for one host, and
       "wait/order/HASH" for one set of hosts;
     - an unfinished order: "order/NAMESPACE/SECRET";
     - a certificate's renewal time: "renewal/ID", with the certificate's ID for ARI;
-    - the owner of a host, which is the only namespace that may get certificates for it: "HOST", or
-      "issued/*.DOMAIN" for a wildcard host that has been granted a certificate.
+    - the owner of a host, which is the only namespace that may get certificates for it: "HOST". The owner of
+      a wildcard host is recorded only once it gets a certificate, under "issued/*.DOMAIN".
     """
 
     # When the record was written.
     since: int = 0
     # Until when it must be kept.
     keep: int = 0
-    # Rate limit: when each of the latest tokens was used. The first entry also accounts for all earlier uses.
+    # Rate limit: the times at which tokens were taken, at most `capacity` of them. When `charge` drops the
+    # oldest, it may move the next one to a later time, so that dropping it does not refill the bucket.
     uses: tuple[int, ...] = ()
-    # Wait: its end. Renewal: when to renew. A `duplicate_limit`: when the last certificate for its hosts has
-    # had a third of its lifetime, or 0 if there was none.
+    # Wait: its end. Renewal: when to renew. Rate limit (only `duplicate_limit`): the time at which the last
+    # certificate for these hosts is a third through its lifetime, or 0 if none was issued.
     until: int = 0
     # Wait: how many consecutive attempts have failed.
     failures: int = 0
@@ -125,9 +126,10 @@ def is_renewal(records: Records, hosts: Iterable[str]) -> bool:
 
 
 def is_renewal_due(records: Records, hosts: Iterable[str], now: int) -> bool:
-    """Whether the last certificate for exactly these hosts has had a third of its lifetime.
+    """Whether the last certificate for exactly these hosts is at least a third through its lifetime.
 
-    By then Let's Encrypt has refilled a token of the limit of duplicates, even for its shortest lifetime.
+    The caller may then order without checking `duplicate_limit`. That bucket gains a token every 34 hours,
+    which is less than a third of the lifetime of any certificate from Let's Encrypt.
     """
     return 0 < records.get(duplicate_limit(hosts).key, EMPTY_RECORD).until <= now
 

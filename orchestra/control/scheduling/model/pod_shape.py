@@ -84,8 +84,8 @@ class PodShape:
     # Why the pod needs a network namespace of its own, such as "net.* sysctls", or "". Only a pod without
     # such a reason can run on a node that has no pod network, where it shares the host's network.
     needs_pod_network: str = ""
-    # The name of a NetworkPolicy that selects the pod, or "". Such a pod is kept off nodes that cannot
-    # enforce NetworkPolicies, so the name is only needed while the pod is being scheduled.
+    # The name of a NetworkPolicy that selects the pod, or "". It keeps the pod off nodes that cannot enforce
+    # NetworkPolicies. Callers leave it empty when they only record a pod that already has a node.
     policy: str = ""
     images: tuple[str, ...] = ()
     # The constraints from the pod's PersistentVolumeClaims, each as (names of the allowed nodes, rejection

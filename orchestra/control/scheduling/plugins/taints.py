@@ -35,7 +35,8 @@ class TaintToleration:
         if not any(by_count):
             # Every node has the count 0, so none is preferred. Nodes that a result leaves out score 0.
             return {}
-        # `value_range` returns the lowest and the highest count. It ignores nodes without room for the pod.
+        # Some of `nodes` may lack the free resources for the pod. `value_range` skips those, and returns the
+        # lowest and the highest count among the rest.
         _, highest = candidates.value_range({count: group & nodes for count, group in by_count.items()})
         # `map_values` converts the keys from counts to points.
         return map_values(by_count, lambda count: MAX_SCORE - MAX_SCORE * count // highest) if highest else {}

@@ -3,8 +3,9 @@
 It accepts absolute URLs and absolute paths, and parses them as Go's net/url does, with the same error
 messages. `Opaque` is the base class of values that have no fields in CEL, but only methods.
 
-Each CEL function's first argument is the `EvalRun`, the state of the evaluation. Its `charge_work` counts
-effort that Kubernetes' CEL cost leaves out, and ends an evaluation that has done too much.
+Each CEL function's first argument is the `EvalRun`, the state of the evaluation. Besides Kubernetes' CEL cost
+limit, an evaluation has a budget of "work", for processing that the cost leaves out. `charge_work` spends it,
+here a fixed amount per call plus one unit per character, and raises an error when it is used up.
 """
 
 import re
@@ -42,7 +43,8 @@ class UrlValue(Opaque):
     port: str = ""
     path: str = ""
     query: str = ""
-    # The fragment. In a URL such as `mailto:a@b#c`, it is "a@b#c". Only `==` uses it.
+    # The remaining text, which has no getter and is kept only so that `==` compares it. It is the fragment,
+    # except in a URL without `/` after the scheme: for `mailto:a@b#c` it is "a@b#c".
     rest: str = ""
 
 

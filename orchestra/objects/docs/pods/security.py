@@ -2,6 +2,7 @@
 
 `orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
 name. The field name "" describes the message itself. The agent is Orchestra's counterpart of the kubelet.
+A container may omit its image, and then runs programs from the node's file system.
 """
 
 from collections.abc import Mapping

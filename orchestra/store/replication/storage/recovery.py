@@ -23,7 +23,8 @@ def restore_core(directory: DataDirectory, settings: MemberSettings, rng: random
     """Returns a core that continues from the directory's hard state, snapshot and log.
 
     If this member was the only voter throughout the log, all entries count as committed: its own disk is a
-    majority. The commit index on disk may be lower, because the only member of a cluster rarely writes it.
+    majority. The commit index on disk may be lower, because a single-member cluster does not write it along
+    with new entries.
     """
     own_id = int(directory.identity.member_id, 16)
     hard_state = directory.hard_state
