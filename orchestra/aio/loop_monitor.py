@@ -34,13 +34,13 @@ _DEFAULT_THRESHOLD_MS: Final = 250
 # The timer's interval on a busy loop, and on an idle loop.
 _BUSY_INTERVAL_SECONDS: Final = 0.002
 _IDLE_INTERVAL_SECONDS: Final = 0.1
-# The timer's interval after a lull, which is an interval with less CPU time than _LULL_WORK_SECONDS. On a
-# slow machine, firing every 2 ms costs so much CPU time that the loop would never count as idle.
+# The timer's next interval if the loop used less than _LULL_WORK_SECONDS of CPU time in the last one. Without
+# this slowdown, the timer's own CPU use could exceed _BUSY_SHARE on a slow machine, and keep the loop busy.
 _LULL_INTERVAL_SECONDS: Final = 0.01
 _LULL_WORK_SECONDS: Final = 0.0005
-# A loop becomes idle once it has used less than _BUSY_SHARE of a core for _IDLE_AFTER_SECONDS. A short pause
-# must not be enough: on an overloaded machine SIGPROF arrives late, and all iterations until then are
-# measured as one.
+# A loop becomes idle once it has used less than _BUSY_SHARE of a core for _IDLE_AFTER_SECONDS. That time is
+# long because measurements are coarse when an idle loop resumes work: until SIGPROF arrives, which is late on
+# an overloaded machine, the timer stays slow, and so many short iterations are recorded as one long one.
 _BUSY_SHARE: Final = 0.05
 _IDLE_AFTER_SECONDS: Final = 0.5
 # A code location is logged again only after this time, or for an iteration twice as long as the logged one.
@@ -223,7 +223,7 @@ def _describe_other_threads() -> str:
 
 
 def _is_waiting(stack: str) -> bool:
-    # The second test finds the thread that sends Raft heartbeats while the event loop is blocked.
+    # `busy_notifier` has the thread that sends Raft heartbeats while the event loop is blocked.
     return stack.startswith(_WAITING_THREADS) or ".busy_notifier." in stack
 
 

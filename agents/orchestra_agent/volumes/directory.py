@@ -117,7 +117,8 @@ class PodDirectory:
     def log_offset(self) -> int:
         """The difference between a run's number and the number in its log file's name.
 
-        It is 1 for logs in the node's log folder, because log shippers read that number as the restart count.
+        Published logs start at 0.log, since log shippers take that number for the container's restart count.
+        Other logs start at 1.log.
         """
         return 1 if self.logs.is_symlink() else 0
 

@@ -2,6 +2,10 @@
 
 `orchestra push` (which uploads the image to a cluster) and `orchestra up` (which starts a local cluster) have
 them. A flag of the type "array" may be repeated, and one of the type "list" is also split at commas.
+
+A folder can be built without a Dockerfile: its files are then packed into an image, except for those that
+.dockerignore or .gitignore excludes. If that image has no base image, its container uses the interpreter and
+the libraries that are installed on the node.
 """
 
 from pathlib import Path

@@ -1,9 +1,9 @@
 """Implements the subcommands of `orchestra fleet`, whose flags and help texts are in `fleet.py`.
 
 A "fleet" is a set of hosts on which Orchestra manages a cluster over SSH. Each host has the role "master"
-(control plane), "agent" (node), or both, and a "release" is one build of Orchestra. The user's computer
-stores each fleet's host list, as a `SavedFleet`: `known` are its stored hosts, and `given` those of the
-command line or of an "inventory", a file that describes the hosts and is passed with -f.
+(control plane), "agent" (node), or both, and a "release" is one build of Orchestra. Each fleet's host list is
+saved on the user's computer. In a `SavedFleet`, `known` is that saved list, and `given` lists the hosts that
+this command names, either as arguments or in an "inventory" file (-f).
 
 Each command opens a `FleetOperation`, whose `remotes` are all hosts. When a step fails on a host, the error
 is recorded in the host's `failure`, and the command continues with the other, `working` hosts. It reports the
@@ -92,7 +92,7 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
         backup_to_restore(session) as restore,
         connect_to_fleet(session, saved, changes=not options.dry_run) as fleet,
     ):
-        # Inspect the hosts, and match each with its saved entry by the node name that is installed there.
+        # Read each host's node name over SSH, so that a saved host with a new address is not taken for new.
         await saved.recognize(fleet, are_added=are_added)
         # A bundle is a release, packed for installation on a host.
         bundles = BundleBuilder(options.release, say=fleet.print_line)

@@ -193,9 +193,9 @@ def _checked_resources(values: dict[str, str]) -> dict[str, str]:
 
 def _checked_labels(values: dict[str, str]) -> dict[str, str]:
     for key, value in values.items():
-        # `self_assigned_node_label` rejects only some restricted labels, such as those under
-        # node-restriction.kubernetes.io. Earlier releases accepted the others in this file, so
-        # `NodeShape.apply_to` skips those instead.
+        # Of the restricted labels, `self_assigned_node_label` rejects orchestra.dev/proxy and those under
+        # node-restriction.kubernetes.io. Others, such as node-role.kubernetes.io/worker, are accepted so that
+        # existing files stay valid, but `NodeShape.apply_to` does not put them on nodes.
         if (
             problem := names.qualified_name(key)
             or names.label_value(value)

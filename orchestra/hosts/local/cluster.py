@@ -1,9 +1,11 @@
 """Runs a whole cluster on this machine: starts, restarts and stops a process for each master and agent.
 
 The processes are `orchestra master` (the control plane), named m1, m2, ..., and `orchestra agent` (one for
-each node), named n1, n2, .... They run as they would on separate machines, each with its own loopback address
-from an `AddressBlock`, a /24 that is reserved while the block's `lock` is open. Only the masters' APIs are
-usually on 127.0.0.1. A "member" is any of these processes, or the masters' load balancer.
+each node), named n1, n2, .... A "member" is any of these processes, or the masters' load balancer.
+
+To imitate separate machines, each master and agent gets its own loopback address from an `AddressBlock`,
+127.77.N.0/24. Other local clusters cannot take that block until its `lock` is closed. The masters' API ports
+are an exception: they are on 127.0.0.1 by default.
 
 `orchestra up`, the demo, the benchmarks and the tests use this module.
 """
@@ -391,9 +393,9 @@ class LocalCluster:
     def _processes_of(self, member: LocalProcess) -> list[int]:
         """Returns the ids of a member's process and of its descendants.
 
-        An agent's containers are children of its "spawner" process. Without root, the spawner is not a
-        descendant of the agent, so it is found by its tag: a random number that is kept in a file of the
-        agent, and that the spawner carries in an unused resource limit.
+        An agent's containers are children of a helper process, its "spawner". Without root, the spawner is
+        not a descendant of the agent, so `spawners` searches /proc for it. The spawner identifies itself by
+        setting its RLIMIT_LOCKS, which Linux ignores, to a value derived from the number in `files.tag`.
         """
         from orchestra_agent.runtime.launcher import SpawnerFiles
         from orchestra_agent.runtime.spawner.linux.process_tags import spawners

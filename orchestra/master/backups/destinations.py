@@ -1,8 +1,7 @@
 """The destinations where backups are kept: a folder on this machine, or a folder in an S3-compatible store.
 
-The process that finishes a scheduled backup (`worker.py`) and the `orchestra snapshot` commands use them.
-Although the methods are coroutines, they block on file I/O, so a master (control plane server) calls them
-only in a child process.
+Scheduled backups and the `orchestra snapshot` commands use them. Although the methods are coroutines, they
+block on file I/O, so a master (control plane server) calls them only in a child process, `worker.py`.
 """
 
 import contextlib

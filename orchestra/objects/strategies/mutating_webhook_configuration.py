@@ -1,8 +1,8 @@
 """The API strategy for MutatingWebhookConfiguration: its rules for writes, and how it is printed.
 
 A MutatingWebhookConfiguration lists admission webhooks that may change objects before they are stored. The
-base class in `strategy.py` documents each attribute and method of a strategy, and its function `strategy_of`
-finds this module's `STRATEGY` by that name.
+base class in `strategy.py` documents each attribute and method of a strategy. The API server imports this
+module and uses its variable `STRATEGY`.
 """
 
 from orchestra.objects.strategies.validating_webhook_configuration import WebhooksStrategy

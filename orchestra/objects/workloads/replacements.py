@@ -77,8 +77,8 @@ class Workload:
         if starting := [pod for pod in active if not is_healthy(pod) and not _unschedulable_message(pod)]:
             self.pending_message = f"pod {name_of(starting[0])} is not ready yet"
         elif len(active) < self.replicas and not self.unschedulable_message:
-            # Waiting helps here too: a controller retries a creation that has failed, and a ResourceQuota has
-            # room again once the old pod is gone.
+            # The missing pods are likely to appear, because the controller retries a failed creation. For
+            # example, a full ResourceQuota admits the replacement once the evicted pod is gone.
             self.pending_message = f"{name_of(owner)} has {len(active)} of {self.replicas} pods"
 
     @property

@@ -117,9 +117,9 @@ def main() -> None:
     """Runs the program. It first detaches from the agent that started it, as it serves other agents too."""
     if os.fork():
         os._exit(0)
-    # An API server on this machine trusts local connections from its own user, but not from a process that is
-    # marked ("tagged") as relaying the connections of others. The mark is a lowered resource limit, which
-    # slirp4netns inherits, so that the connections of pods get no such trust.
+    # An API server requires no credentials from local processes of its own Unix user. Connections from pods
+    # seem to come from slirp4netns, which is such a process. So set the soft RLIMIT_LOCKS to 0, which
+    # slirp4netns inherits: the API server checks that limit, and then does require credentials.
     process_tags.tag_as_relay(is_relay=True)
     # slirp4netns needs a socket for each connection.
     raise_open_files_limit()

@@ -131,8 +131,8 @@ class PacketHolder:
     ) -> None:
         """Releases a frontend's packets once a pod listens.
 
-        If a SYN were released too early, the pod would refuse it. The rules drop that refusal, and the client
-        would wait a second before it retransmits.
+        If a SYN were released too early, the pod would answer with a TCP RST. The nftables rules drop that
+        RST so that the connection does not fail, but the client retransmits its SYN only after a second.
         """
         await until_listening(
             lambda: _endpoints(frontend, rules) if service in self._held else (), connect_s=_CONNECT_S
@@ -190,8 +190,9 @@ class PacketHolder:
 
     async def idle_ms(self, services: Sequence[str]) -> Mapping[str, int]:
         """Returns for how many ms each Service (NAMESPACE/NAME) has had no connection. Raises: OSError."""
-        # Before it scales a workload to zero, the master marks the endpoints as not ready, and then asks
-        # again whether a connection began before that. So wait until the kernel has the current rules.
+        # Just before it scales a workload to zero, the control plane marks the endpoints as not ready and
+        # calls this once more, to detect last-moment connections. Wait until the nftables rules reflect that
+        # change, so that no new connection can reach a pod after the measurement.
         await self._kernel.wait_for_syncs()
         # A node without a pod network has no such rules.
         if not self._kernel.has_layout:
@@ -224,11 +225,12 @@ def _endpoints(frontend: NatFrontend, rules: Ruleset) -> list[tuple[str, int]]:
 def _release_verdict(packet: Packet, rules: Ruleset) -> PacketVerdict:
     """Returns the verdict on a packet that is no longer held. Usually it traverses the rules again.
 
-    With externalTrafficPolicy Local, a LoadBalancer's address moves to a node that has an endpoint. If that
-    is another node, the rest of the connection will not come here. So this node routes the packet there
-    without DNAT.
+    As in MetalLB's layer 2 mode, one node answers ARP for a LoadBalancer's IP address. With
+    externalTrafficPolicy Local, that must be a node with an endpoint. So if the woken pod runs on another
+    node, that node takes over the address and will get the client's later packets. This node then routes
+    the held packet there without DNAT.
     """
-    # The targets for clients outside the cluster, if they have a separate one, and for all other clients.
+    # `outside` has the endpoints for external clients, or is None if they use the same ones as `inside`.
     outside = rules.target(packet.frontend._replace(from_outside=True))
     inside = rules.target(packet.frontend)
     family = rules.layout.family(packet.source.version)

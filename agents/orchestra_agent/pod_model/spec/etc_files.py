@@ -35,7 +35,7 @@ _STANDARD_ENTRIES = (
 class ClusterDns:
     """The cluster's DNS server and domain, as a pod's resolv.conf names them."""
 
-    # The server's address. It is "" if the node serves no DNS, and its pods then share the node's network.
+    # The server's address, or "" if the pod cannot use cluster DNS. It then uses the node's resolvers.
     address: str
     domain: str
 

@@ -147,7 +147,8 @@ class StreamServer:
             from orchestra_agent.server.streams import image_commands
 
             context = self._context()
-            # A node that is configured to ignore images runs the machine's own programs, and pulls nothing.
+            # With --images=ignore, containers run programs that are installed on the node, so a pull is
+            # refused. `pull_refusal` is the error message for that, or "" to allow pulls.
             pull_refusal = context.why_no_images if context.settings.ignores_images else ""
             await image_commands.run_command(call, message.open_stream.images, self._images, pull_refusal)
             return

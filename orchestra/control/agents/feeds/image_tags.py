@@ -32,6 +32,7 @@ class TagFeed:
                 continue
             tag = agent.ImageTag(name=f"{record.repository}:{record.name}", digest=record.digest)
             order = agent.Order(object=agent.OrderedObject(image_tag=tag))
-            # ALWAYS_NEW is a revision so high that every agent gets the tag again when it reconnects. With
-            # ALL_PODS, a node gets this change before any pod, of any namespace, that is sent to it later.
+            # An agent that reconnects gets only the objects that are newer than the last revision it has
+            # seen. Tags have no resourceVersion, so they use the huge revision ALWAYS_NEW and are all resent.
+            # ALL_PODS makes pods that are sent later, in any namespace, arrive only after this change.
             self._rounds.put(key, agent.Orders(orders=[order]).SerializeToString(), ALWAYS_NEW, ALL_PODS)

@@ -156,8 +156,9 @@ class AutoscalersReconciler:
             spec.scaleTargetRef,
         ):
             state = self._states[key] = _AutoscalerState(spec, autoscaler.metadata.uid)
-            # Drop the adapters' readings. The plan looks up in the history how many pods were ready when a
-            # reading was taken, and the new history does not go back that far.
+            # Discard the metric values fetched from adapters so far. To use such a value, `decision.plan`
+            # needs the number of pods that were ready when it was fetched, which the new, empty history
+            # lacks.
             self._adapters.follow(key, {})
         try:
             scale = await self._targets.scale(autoscaler)
@@ -191,7 +192,7 @@ class AutoscalersReconciler:
     def _follow(
         self, key: Key, metrics: Sequence[v2.MetricSpec], selector: str
     ) -> tuple[list[core.Pod], dict[int, MetricReading]]:
-        """Registers what to measure for an autoscaler.
+        """Sets the pods whose usage agents measure, and the metrics to poll from adapters, for an autoscaler.
 
         Returns its active pods (neither finished nor being deleted), and the adapters' latest readings by the
         metric's index.

@@ -31,9 +31,9 @@ from orchestra.store.informer import Informer
 # namespace. This periodic check covers Events and the objects of aggregated servers, which are not watched
 # here.
 RECHECK_NS = 5_000_000_000
-# The cooldown is the least time between two reconciles of a namespace. This multiplies the usual one, which
-# `cooldown_ns_for` computes from a number of objects, here those that a reconcile has deleted. Each reconcile
-# deletes all remaining objects again, which takes far longer than reading them.
+# The cooldown is the least time between two reconciles of a namespace. `cooldown_ns_for` returns one that
+# suits a controller that only reads its objects: 50 ms for a thousand. This controller needs a longer one,
+# because each reconcile repeats the delete of every object that is still terminating.
 _COOLDOWN_FACTOR = 20
 
 

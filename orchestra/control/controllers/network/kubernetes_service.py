@@ -101,7 +101,7 @@ class KubernetesServiceReconciler:
             spec = core.ServiceSpec(clusterIP=address, ports=[port])
             await self._writes.create(key, core.Service(metadata=_metadata(), spec=spec))
         elif service.spec.selector or not _LABELS.items() <= dict(service.metadata.labels).items():
-            # A user created this Service, since Orchestra 0.3.0 did not reserve the name. Leave it unchanged.
+            # This is a user's own Service, so leave it unchanged. Version 0.3.0 let users take this name.
             return DONE
         elif service.spec.clusterIP != address:
             # The Service range has changed, but a cluster IP is immutable. The next reconcile creates the

@@ -4,10 +4,10 @@ The conversions to timestamps and durations are in `times.py`. Each `function(..
 overload: its name, its parameter types, its result type, its implementation and optionally its cost. `A` is a
 type variable.
 
-The argument `run` is the current evaluation. It limits Kubernetes' "cost", and also "work", which is
-Orchestra's own measure of time and memory. `charge_work` spends units of work, and `charge_string` spends the
-work for a string of a given length. `first_argument_scan_cost` is a cost that grows with the argument's
-length.
+The argument `run` tracks the two budgets of the current evaluation, which fails if either is used up. One is
+Kubernetes' CEL cost; `first_argument_scan_cost` makes it proportional to the argument's length. The other,
+"work", covers operations that take time or memory but have little or no cost in Kubernetes. `charge_work(n)`
+spends n units of work, and `charge_string(n)` spends the work of creating a string of n characters.
 """
 
 import math

@@ -2,19 +2,22 @@
 
 `ObjectStore.list` uses it, and so do quota admission, eviction and the deletion of collections.
 
-A `Filter` describes the objects to list. Its `everything` is true if its key range alone selects them, and
-its `scope` is the only namespace that can match, or "". Its `refine` is a further filter for the
-selectableFields of custom objects, or None. Its `keys` returns the start and the end of the key range, its
-`check` rejects a field selector with unknown fields, and its `exact` returns the value that the selector
-requires of a field. A `BulkFilter` applies a Filter to many stored objects, and decodes almost none of them.
+A `Filter` describes the objects to list. It has these members:
+
+- `keys` returns the start and the end of the range of store keys to read.
+- `everything` is true if every object in that range matches, so that no selector has to be evaluated.
+- `scope` is the only namespace that can match, or "".
+- `refine` is a further filter for the selectableFields of custom objects, or None.
+- `check` rejects a field selector with unknown fields.
+- `exact` returns the value that the field selector requires of a field.
+
+A `BulkFilter` applies a Filter to many stored objects, and decodes almost none of them.
 
 A `ListPosition` is the content of a continue token: the list's key prefix, the next key, the revision, and
-the time of the first page. The revision NEWEST (-1) means whichever is the newest when the page is read. A
-first page normally has it, and so does the token that the client gets with the error for an expired token.
+the time of the first page. With the revision NEWEST (-1), the page is read at the store's current revision.
 If the caller passes `now`, a token is "aged", and expires, TOKEN_SECONDS after the first page.
 
-A `GuardedStore` wraps the key-value store, `store.unguarded`. It adds deadlines, and comparisons that make
-the writes of a deposed leader fail.
+A `GuardedStore` adds deadlines to the calls of the key-value store. Its `unguarded` is the store itself.
 """
 
 import asyncio
@@ -50,7 +53,7 @@ CHUNK_KEYS = 500
 _CHUNK_KEYS_MAX = 16_000
 # This many objects are decoded between two chances to yield to the event loop.
 _STEP_OBJECTS = 100
-# How often a list at the newest revision is started, if that revision is compacted while the list is read.
+# The most attempts to read a list at the newest revision. One fails if that revision is compacted meanwhile.
 READ_TRIES = 4
 # How long a read waits for a revision that the store has not reached, and how often it polls in that time.
 FUTURE_SECONDS = 3.0
@@ -306,7 +309,7 @@ class ObjectLister:
         objects: list[ObjectT] = []
         for first in range(0, len(kvs), _STEP_OBJECTS):
             if first:
-                # This yields if long API responses have used up their time in this event loop iteration.
+                # All large API responses share a time budget per event loop iteration. Yield if it is spent.
                 await yield_if_due(for_response=True)
             objects.extend(decode(kind, kv) for kv in kvs[first : first + _STEP_OBJECTS])
         return objects
