@@ -24,8 +24,8 @@ _FILE_BYTES_MAX: Final = 1 << 20
 class Credentials(NamedTuple):
     """How a client authenticates the server and itself.
 
-    Without any credentials, a client uses no TLS. That works for a cluster without authentication, and for
-    the user who runs a master, on that master's machine.
+    Without any credentials, a client uses no TLS. That works for a cluster without authentication. By default
+    it also works on a master's own machine, for root and for the Unix user that the master runs as.
 
     authorities, certificate, key: the trusted CA certificates, the client certificate and its key, as PEM.
     token, token_file: a bearer token, or a file with one. The file is read for each call, since a pod's token

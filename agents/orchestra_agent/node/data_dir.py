@@ -16,8 +16,8 @@ log = get_logger("agent")
 DATA_DIR_MODE = 0o711
 # The agent's umask.
 FILES_UMASK = 0o022
-# A file in the data directory. Agents that run without root can share a pod network on one machine, and this
-# file holds the ID of the network that this agent uses.
+# A file in the data directory of an agent that runs without root. It holds the ID of the network that the
+# agent's pods are in, so that a restarted agent joins the same network as its running pods.
 NETWORK_FILE = "network"
 
 

@@ -56,8 +56,8 @@ class ShapeRecord:
     coming: int = 0
     # When these nodes stop being expected, which counts as a failure.
     deadline: int = 0
-    # The uids of the shape's nodes that do not count toward `coming`: they existed before, or have been
-    # counted.
+    # The uids of the shape's nodes that existed before the order, or were already subtracted from `coming`.
+    # Any other node of the shape is taken for one of the ordered nodes.
     known: Sequence[str] = ()
     # How many times in a row the provider has failed.
     failures: int = 0

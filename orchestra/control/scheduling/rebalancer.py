@@ -155,7 +155,7 @@ class Rebalancer:
         workload = self._workload(move)
         metadata = move.pod.metadata
         # A workload can spare a pod if it has exactly the desired number of pods, at least two, all ready.
-        # Nothing is moved while a node is being rebooted, because the reboot moves pods too.
+        # Nothing is moved while Orchestra drains and reboots a node, because the drain already evicts pods.
         if workload is None or not workload.can_spare_one or rebooting_node(self._nodes.list()):
             return
         options = meta.DeleteOptions(preconditions=meta.Preconditions(uid=metadata.uid))

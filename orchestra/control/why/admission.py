@@ -72,8 +72,8 @@ async def admit_draft(reader: ClusterReader, draft: core.Pod, *, may_write: bool
             elif isinstance(error, NotFound):
                 reader.note(_NO_DRY_RUN.format(error.message))
             elif "exceeded quota" not in error.message:
-                # A full quota is ignored here. The scheduling simulation checks quotas itself, after it has
-                # removed the pods that the drafts replace.
+                # "exceeded quota" is no refusal here, because a rollout frees quota as it deletes old pods.
+                # The scheduling simulation takes that into account when it checks the quotas itself.
                 refusal = error.message.split(" is forbidden: ", 1)[-1]
     try:
         await _admit_locally(reader, pod)

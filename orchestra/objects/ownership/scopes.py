@@ -121,8 +121,8 @@ class WriteScope(NamedTuple):
     seconds: int
     # Returns the kind's form for an apiVersion, or None if that version is not served.
     form_of: Callable[[str], VersionForm | None]
-    # This is False if the write comes through Orchestra's gRPC API instead of the REST API, and goes to a
-    # subresource other than `scale`. Such a write ignores the metadata.
+    # False if the write ignores changes to the metadata. That is the case for a write to a subresource other
+    # than `scale` through Orchestra's gRPC API. For a write through the REST API it is always True.
     writes_metadata: bool = True
 
     def without_ignored(self, fields: FieldSet) -> FieldSet:

@@ -2,7 +2,7 @@
 
 The set of kinds is not fixed: CustomResourceDefinitions add kinds to the kind registry (`ObjectStore.kinds`)
 and remove them again. The factory follows that registry, and stops the informer of a kind that is removed. A
-"stored" kind is one under which objects are kept, whichever API groups and versions serve them.
+"stored" kind covers all API versions of the same objects: Events of `v1` and `events.k8s.io/v1` are one kind.
 
 A `Supervisor` runs named tasks and restarts those that crash. An `ActorStatus` is the state of one such task.
 """

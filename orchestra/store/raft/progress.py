@@ -132,8 +132,8 @@ class Progress:
         self.probe_sent = False
         # Whether to send an append message even without new entries, to learn what the follower has.
         self.must_send = False
-        # The commit index in the last append message sent to the follower, but at most the index up to which
-        # that message brings its log.
+        # The commit index that the follower can learn from the last append message sent to it: the leader's
+        # commit index at that time, or the message's last log index if that is lower.
         self.commit_sent = 0
         # The snapshot that is being sent. In state SNAPSHOT it is None until the code that runs Raft has
         # provided the snapshot, by calling `RaftCore.offer_snapshot`.

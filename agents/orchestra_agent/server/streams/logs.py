@@ -96,9 +96,8 @@ async def push_log(call: Call, request: wire.OpenLog, worker: PodWorker) -> None
     """Sends a container's log, as fast as the client reads. Raises: LogFailure."""
     state = _state_of(worker, request.options.container)
     name = state.plan.name
-    # `runs_of` lists the numbers in the names of the log files, and adding `log_offset` gives the runs. It is
-    # 1 if the pod's log folder is a symlink into the node's log folder, where log shippers read a file's name
-    # as the restart count, which starts at 0. Otherwise it is 0.
+    # `runs_of` returns the N of each of the container's files N.log. The first run's file is 0.log if the
+    # logs are kept in the kubelet's layout, as in /var/log/pods (offset 1), and otherwise 1.log (offset 0).
     offset = worker.directory.log_offset
     runs = [number + offset for number in runs_of(worker.directory.logs / name)]
     # A run that is still starting has no log yet, so the previous run's log is the newest.

@@ -61,12 +61,13 @@ class Liveness:
         # In a large cluster, heartbeats are sent less often, so an agent notices later that its master is
         # gone. This is that additional delay, which timeouts for an agent's return have to allow for.
         self.slack_ns = 0
-        # An agent that reaches no master for the length of its "lease" kills the pods that must never run
-        # twice at once, such as those of StatefulSets. The length is `ControllerSettings.node_lease_ms`. A
-        # large cluster adds up to this much to it, because its agents need longer to reach a new leader.
+        # An agent that reaches no master for `ControllerSettings.node_lease_ms` (its "lease") kills its
+        # StatefulSet pods, so that they can safely be replaced on other nodes. In a large cluster, the leader
+        # grants longer leases. This is an upper bound on the extra time in any lease that has not expired.
         self.lease_extension_ns = 0
-        # Whether all masters had been shut down cleanly before this master became the leader. The controller
-        # that copies volumes then assumes that a node which has not connected was shut down, and not crashed.
+        # Whether all masters had been shut down cleanly before this master became the leader. If so, the
+        # controller that replicates volumes to a second node treats a node that has not connected yet as shut
+        # down cleanly too, rather than as crashed.
         self.after_planned_stop = False
         self._states: dict[str, NodeState] = {}
         self._subscribers: list[Callable[[str], None]] = []

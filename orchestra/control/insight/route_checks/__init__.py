@@ -1,8 +1,8 @@
 """Checks whether a request gets from a host name through a Service to a listening pod.
 
-This is the part of the diagnosis (docs/diagnosis.md) that explains why a site is down. `entry_points` checks
-Ingresses, Gateways, HTTPRoutes and GRPCRoutes, and `services` checks a Service's ports. The result of each
-check is an `observations.Observation`: one statement about an object, with its severity.
+The checks explain to a user why a URL that the cluster should serve does not work (see docs/diagnosis.md).
+`entry_points` checks Ingresses, Gateways, HTTPRoutes and GRPCRoutes, and `services` checks a Service's ports.
+The result of each check is an `observations.Observation`: one statement about an object, with its severity.
 
 `monitor` runs the checks over the whole cluster for the dashboard's overview, from which the health check
 command `orchestra doctor` takes its findings. `control/insight/why` runs them for one object or URL, for the

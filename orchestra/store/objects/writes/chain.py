@@ -8,8 +8,8 @@ Rules for specific kinds are in their strategies and in the admission plugins. W
 ("reviewers") run after the plugins. Admission reads other objects from caches, and records their revisions as
 the request's preconditions, which the transaction checks.
 
-Steps on large objects run in a thread, so that they do not block the event loop. Between them, `yield_if_due`
-lets other tasks run if the time that one iteration of the loop may spend on API responses is used up. A
+Steps on large objects run in a thread, so that they do not block the event loop. Between the steps,
+`yield_if_due` waits for a later iteration of the loop if the current one has already taken too long. A
 "value" in this module is one field or list item of an object; the number of values is limited because it
 determines the cost of a write.
 
@@ -19,9 +19,11 @@ yet, and has a negative placeholder as its revision. `WritePipeline` tracks pend
 patch of the same object need not wait for the commit.
 
 In a request, `obj` is the desired object and `old` the stored one, which is None for a create. `existing` is
-`old` where that cannot be None. A "preadmitted" request creates a copy of an already admitted pod of the same
-template, and only needs its commit. `write_options.strict` asks for exactly Kubernetes' validation, as the
-REST API does. `write_options.manager`, the field manager, is empty for Orchestra's own controllers.
+`old` where that cannot be None. `write_options.strict` asks for exactly Kubernetes' validation, as the REST
+API does. `write_options.manager`, the field manager, is empty for Orchestra's own controllers.
+
+When a controller creates many pods from one template, the first pod goes through all steps. The others can be
+copies of the result, whose requests are "preadmitted": they skip every step but the commit.
 """
 
 import asyncio
@@ -129,7 +131,8 @@ class FieldManagers:
         elif request.packed_managed_fields is None and isinstance(request, _CHANGES_MANAGED_FIELDS):
             if request.subresource == "status" and not write_options.manager:
                 # A fast path for the most common write: a status update by one of Orchestra's controllers.
-                # The result is the unchanged old pack, or None if a manager owns a part of the status.
+                # This returns the stored managedFields, or None if a manager owns a status field, in which
+                # case they are computed below.
                 request.packed_managed_fields = recording.pack_kept_by_internal_status_write(request.existing)
                 if request.packed_managed_fields is not None:
                     return
@@ -293,7 +296,8 @@ class WriteChain:
                 if not await self._store.holds(request.precondition_comparisons):
                     return WriteConflict(kv)
             return Written(request.existing)
-        # `run_inline` limits the cost of validation, and raises TooSlowForInline if it needs a thread.
+        # `run_inline` calls `_validate` directly, but aborts it with TooSlowForInline if it would take more
+        # than some tens of milliseconds. The validation is then repeated in a thread.
         try:
             if is_large:
                 await run_pure_for_kind(request.kind, is_large, partial(run_inline, _validate, request))

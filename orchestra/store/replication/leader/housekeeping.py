@@ -38,9 +38,11 @@ class LeadershipConfirmation:
     """Lets lease renewals that follow each other closely share one confirmation of the leadership.
 
     A deposed leader must not renew a lease that its successor lets expire, so a renewal normally waits until
-    a majority confirms the leadership. If a majority confirms it after some time T, any successor starts the
-    timers of its leases after T. It also gives each lease CONFIRMATION_VALID_NS more than its time to live.
-    So a renewal within CONFIRMATION_VALID_NS after T holds under any successor.
+    a majority confirms the leadership by answering heartbeats.
+
+    Suppose that a majority has answered heartbeats that were sent after time T. Then any later leader takes
+    over after T, and restarts each lease's timer with the time to live plus CONFIRMATION_VALID_NS. So even a
+    lease that is renewed here up to CONFIRMATION_VALID_NS after T lasts for its full time to live.
     """
 
     def __init__(self, clock: Clock) -> None:

@@ -1,10 +1,10 @@
 """Keeps one namespace's wildcard host from taking over the hosts of another namespace's Ingresses.
 
-A host is a host name with its routing rules, on one front, which is a listening port (see `routes_v1.proto`).
-The ingress proxy searches the hosts that match a request from the most specific one, both for a rule and for
-a certificate. All namespaces share the nodes' ports. So a wildcard would otherwise get the requests that
-another namespace's host does not match, and would supply that host's certificate. `plan.py` and
-`certificates.py` call this module, which does no I/O.
+A `Host` is a host name with its routing rules. Its field `front` names the listening port that it is on. The
+ingress proxy looks for a request's rule, and for its certificate, first in the exact host and then in the
+matching wildcard hosts. All namespaces share the nodes' ports. So without this module, one namespace's
+`*.example.com` would get the requests for another's `shop.example.com` that match no rule there, and could
+supply its certificate. `plan.py` and `certificates.py` call this module, which does no I/O.
 """
 
 from collections.abc import Iterator, Mapping
@@ -60,8 +60,8 @@ def _matches_everything(rule: routes.Rule) -> bool:
 def isolate_hosts(hosts: Mapping[HostKey, routes.Host]) -> Mapping[HostKey, routes.Host]:
     """Returns the hosts, with `ends_search` set on each that a wildcard of an untrusted namespace matches.
 
-    `trusted_namespaces` defines the trusted ones. With `ends_search`, the proxy searches no less specific
-    host. As in ingress-nginx, the requests that match none of the host's rules go to the default backend.
+    `ends_search` keeps the proxy from falling back to wildcard hosts. As in ingress-nginx, a request that
+    matches none of the host's rules then goes to the default backend.
     """
     wildcards = {
         key: set(map(_namespace_of, host.rules))

@@ -109,8 +109,9 @@ class PathHealth:
         if self.silent_samples < _SILENT_SAMPLES_FOR_FAULT:
             return
         if sample.node_address_replies >= _PACKETS_MIN:
-            # The other node is reachable, so the network drops the tunnel's packets. If a direct route is
-            # possible, it evidently drops plain packets with pods' addresses as well.
+            # The other node answers at its node address, but not through the tunnel, so the tunnel is
+            # blocked. With `can_route_directly`, probes sent to the pod CIDR without the tunnel have failed
+            # too, so the network also drops packets that have a pod's IP address.
             kind = PathFaultType.PodAddressesDropped if can_route_directly else PathFaultType.TunnelBlocked
             self.fault = PathFault(kind, self._peer)
         elif not sample.node_address_replies:
@@ -129,5 +130,4 @@ class PathHealth:
         loss_runs = sum(1 for before, after in pairwise(replies) if before and not after)
         if not has_enough_samples or percent < _LOSS_PERCENT_MIN or loss_runs < _LOSS_RUNS_MIN:
             return None
-        # The percentage is rounded to a multiple of 10.
         return PathFault(PathFaultType.PacketLoss, self._peer, int(round(percent, -1)))

@@ -70,9 +70,9 @@ def weight_of(shares: int) -> int:
 class Cgroups(Serializable):
     """The cgroups of one node. A `group` is a path below the node's cgroup: `POD` or `POD/CONTAINER.RUN`."""
 
-    # When the spawner is upgraded, it hands its state to its successor, which restores this object into the
-    # result of `empty`. STATE_NAME and STATE_FIELDS are the older names that the class and some attributes
-    # have in that state. PARTS lists the attributes that have state of their own. See `state.py`.
+    # To upgrade, the spawner serializes this object, and its new version loads the result (see `state.py`).
+    # The class and some attributes were renamed, and are still serialized under the old names given here.
+    # The attributes of `hierarchies` (PARTS) are serialized as if they were this object's own.
     STATE_NAME = "Groups"
     STATE_FIELDS: ClassVar = {"missing": "why_not", "can_fork_into": "bears", "_node_groups": "_places"}
     PARTS = ("hierarchies",)
@@ -92,9 +92,9 @@ class Cgroups(Serializable):
         self._devices = ""
         # The groups of the containers that share the cgroup _DEFAULT_DEVICES in that controller.
         self._share_devices: set[str] = set()
-        # All hierarchies of the machine, including those that enforce no limits, such as cpuset. A container
-        # gets a cgroup in those too if it may manage its cgroups, as one that runs systemd does, or if Pod
-        # Security confines it, so that its /sys/fs/cgroup does not show the agent's cgroup.
+        # All hierarchies of the machine, including those that enforce no limits, such as cpuset. In those, a
+        # container normally stays in the agent's cgroup. It gets its own if it is privileged or has
+        # CAP_SYS_ADMIN, or if its Kubernetes namespace enforces a Pod Security level.
         self.hierarchies = Hierarchies()
 
     @classmethod
@@ -141,8 +141,7 @@ class Cgroups(Serializable):
                 self._node_groups[controller] = f"{group}/{name}"
                 self._controllers.append(controller)
         self.version = 1 if self._node_groups else 0
-        # No limit depends on the freezer. It only pauses a pod while its volume is copied to another node,
-        # and that works without it too.
+        # A missing freezer is not reported. No limit depends on it, and SIGSTOP can pause a container too.
         if missing := [controller for controller in missing if controller != "freezer"]:
             self.missing = f"no {', '.join(missing)} controller: {why}"
 
@@ -179,8 +178,8 @@ class Cgroups(Serializable):
     def find_other_hierarchies(self, node_tag: int) -> None:
         """Finds the hierarchies that enforce no limits.
 
-        `deny_devices` needs the devices controller of v1. And a container whose root file system is an image,
-        and not the node's, sees its cgroup of each hierarchy at /sys/fs/cgroup.
+        `deny_devices` needs the devices controller of v1. The others are needed to mount /sys/fs/cgroup in
+        containers.
         """
         # `every` includes the hierarchies that Orchestra does not use for limits.
         own = cgroupfs.own_groups("/proc/self", every=True)
@@ -250,8 +249,8 @@ class Cgroups(Serializable):
             cgroupfs.make(f"{node}/{group}")
             if self.version == 2 and "/" not in group:
                 cgroupfs.enable_controllers(f"{node}/{group}")
-        # A new cgroup has no limits, so a 0 need not be written. But its CPU share is that of a request of
-        # 1000m.
+        # A new cgroup has no limits, so a 0 need not be written. A `cpu_request` of 0 must be written,
+        # because the kernel's default CPU weight is not the minimum (in v1 it is 1024 shares).
         self.limit(group, {name: value for name, value in limits.items() if value or name == "cpu_request"})
 
     def limit(self, group: str, limits: LimitValues) -> None:

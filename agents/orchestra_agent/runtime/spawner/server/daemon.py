@@ -14,9 +14,9 @@ and sets `is_stopping`.
 
 # A sandbox is what a pod's containers share, such as its namespaces. A checkpoint is the agent's saved state
 # of a pod, which the spawner does not interpret. The lease is the control plane's promise not to start this
-# node's pods elsewhere before a certain time. When it expires, pods that must never run twice are killed. In
-# an upgrade (`_do_renew`), the spawner executes another version of its code, and its containers keep running.
-# In a reply, "given" has the file descriptors that are passed to the agent.
+# node's StatefulSet pods elsewhere before a certain time. When it expires, the spawner kills those pods, so
+# that no two copies of one run at once. In an upgrade (`_do_renew`), the spawner executes another version of
+# its code, and its containers keep running. In a reply, "given" has the file descriptors for the agent.
 
 from __future__ import annotations
 
@@ -100,8 +100,8 @@ class Spawner(state.Serializable):
         self._closing: dict[str, int | None] = {}
         # When the node's lease expires, by CLOCK_BOOTTIME.
         self._lease_ns = 0
-        # The gRPC call that informs a master if the agent dies while containers run. Its `due` is the time at
-        # which it is to be sent, or 0.
+        # A gRPC call that tells the control plane that only the agent has died, so that the node's pods are
+        # not replaced. Its `due` is the time at which it is to be sent, or 0.
         self._death_notice = DeathNotice()
         self._got_sigterm = False
         # The file descriptors of the node ports' sockets, and of the DNS server's, by address. Without an
@@ -116,8 +116,7 @@ class Spawner(state.Serializable):
 
     @property
     def is_isolated(self) -> bool:
-        """Whether the spawner and its containers have namespaces."""
-        # `node_rootfs` is what the root file systems of all containers share.
+        """Whether containers run in their own Linux namespaces, rather than as plain processes."""
         return self._forker.node_rootfs is not None
 
     # -- main loop -------------------------------------------------------------------------------
@@ -193,7 +192,10 @@ class Spawner(state.Serializable):
             self._supervisor.stop_all()
 
     def _on_sigterm(self, *_: object) -> None:
-        """Lets the spawner exit once the agent and all containers are gone. The signal may be a mistake."""
+        """Lets the spawner exit once the agent and all containers are gone.
+
+        It stops no container, because a stray signal must not end all pods of the node.
+        """
         self._got_sigterm = True
 
     def _current_linger_s(self) -> float:
@@ -369,8 +371,9 @@ class Spawner(state.Serializable):
         return {"ok": True}
 
     def _do_bequeath(self, request: protocol.DeathNoticeRequest) -> protocol.DeathNoticeReply:
-        """Sets the call that informs a master if the agent dies."""
-        # "words" is the call as bytes of HTTP/2, and "stays_s" is how long the call is held open.
+        """Sets the gRPC call that informs the control plane if the agent dies."""
+        # "words" is the call as bytes of HTTP/2. "stays_s" is how long the call may stay open while no agent
+        # is back. If it breaks during that time, the control plane learns that the machine has gone down too.
         hold_s = request["stays_s"]
         call = request["words"].encode("latin-1")
         self._death_notice.set(request["host"], request["port"], call, hold_s, request["tls"])
@@ -394,7 +397,7 @@ class Spawner(state.Serializable):
         node = self._forker.node_rootfs
         cgroups = self._forker.cgroups
         processes = self._supervisor.processes.values()
-        # "agent" is the agent's directory in /proc, through which the spawner notices the node's unmounts.
+        # "agent" is the agent's /proc/PID. The spawner watches the file mountinfo there for unmounts.
         if node is not None and request["agent"]:
             self._stale_mounts.follow(request["agent"], node, self._forker.preforked)
         # "users" stands for user namespaces here.
@@ -404,8 +407,8 @@ class Spawner(state.Serializable):
         return {
             "ok": True,
             "isolated": self.is_isolated,
-            # The next three are features that older spawners lack: hiding the node's files from a pod under
-            # Pod Security, AppArmor profiles, and mount propagation.
+            # The next three are features that older spawners lack: hiding the node's files from pods whose
+            # Kubernetes namespace enforces a Pod Security level, AppArmor profiles, and mount propagation.
             "confines": self.is_isolated,
             "apparmor": True,
             "propagates": True,
