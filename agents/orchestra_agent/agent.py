@@ -95,13 +95,13 @@ class Agent:
             recovered = await runtime.recover()
             # What the previous agent has saved on disk, such as the node's address, pods and Services.
             stored = await asyncio.to_thread(parts.store.load, boot_id())
-            # Without Linux namespaces, the only usable images are those that `orchestra push` has built
-            # without a base image. They contain only /app, and use the node's own files for the rest.
+            # Without Linux namespaces, a container cannot have its own root file system. It can then use only
+            # a "pushed folder": an application's files that `orchestra push` uploaded without a base image.
             parts.images.only_pushed_folders = runtime.isolation != NAMESPACES
             # Whether no container of the previous agent is still running.
             idle = not recovered.running
-            # A rootless agent (one with a nonzero `host_uid`) passes the uid and gid maps of its user
-            # namespace, which discards images that were unpacked under other maps.
+            # Given the uid and gid maps of a rootless agent (one with a nonzero `host_uid`), `open` discards
+            # the images that were unpacked with other maps. None skips that check.
             await parts.images.open(user_ids.agent_namespace.maps if idle and user_ids.host_uid() else None)
             address = NodeAddress(settings.address, settings.masters, stored.address, idle=idle)
             await address.find()
@@ -113,11 +113,12 @@ class Agent:
             parts.node_port_proxy.on_port = parts.reporter.record_port
             if stored.services:
                 parts.node_port_proxy.catalog.load(stored.services)
-            # This creates the components that need the runtime. `lease_ns` is the end of the previous agent's
-            # lease, until which pods that must never run twice may keep running.
+            # This creates the components that need the runtime. `lease_ns` is when the previous agent's lease
+            # ends. Unless it is renewed, the node then stops its at-most-one pods, such as a StatefulSet's.
             parts.assemble(runtime, address, recovered.lease_ns)
             await asyncio.to_thread(parts.known_volumes.load)
-            # The fallback gives Services loopback addresses if the node has no pod network.
+            # Where cluster IPs do not work in the machine's own network, `fallback` gives each Service a
+            # loopback address instead. This restores the addresses that the previous agent chose.
             parts.fallback.restore(stored.loopback, idle=idle)
             network = parts.network
             # The stored state is the cluster's address ranges, and the NetworkPolicies.
@@ -169,8 +170,8 @@ class Agent:
                 parts.supervisor.start("volumes", parts.provisioner.run)
                 parts.supervisor.start("disks", parts.disks.run)
                 parts.supervisor.start("known-volumes", parts.known_volumes.run)
-                # After the cluster is restored from a backup, the node keeps its old pods and endpoints for a
-                # while, so that Services stay available. This task ends that period.
+                # After the cluster is restored from a backup, the master's objects are out of date, so the
+                # node keeps its own pods and endpoints for a grace period. This task ends that period.
                 parts.supervisor.start("restore-grace", parts.updates.run)
                 parts.supervisor.start("scale-to-zero", parts.scale_to_zero.run)
                 parts.supervisor.start("pressure", parts.evictions.run)
@@ -251,8 +252,8 @@ class Agent:
             await parts.address_change.address_changed(former)
             await parts.network.sync()
         parts.store.save_address(parts.address.value)
-        # `changes` yields the previous address. It also yields when only the address's assignment to this
-        # machine has changed, and then `before` equals `now`.
+        # `changes` yields the previous address. It also yields when the machine loses its address without
+        # getting another, or gets the same one back, and then `before` equals `now`.
         async for before in parts.address.changes():
             now = parts.context.node.address = parts.address.value
             parts.store.save_address(now)

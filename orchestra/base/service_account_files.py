@@ -5,8 +5,8 @@ configuration.
 """
 
 MOUNT_PATH = "/var/run/secrets/kubernetes.io/serviceaccount"
-# An environment variable with the folder's real path. It also works on nodes that cannot mount the folder at
-# MOUNT_PATH.
+# An environment variable that tells a container where the folder is. Its value is MOUNT_PATH, or the folder's
+# path on the node if the node runs containers without Linux namespaces, and so cannot mount it.
 FOLDER_VARIABLE = "ORCHESTRA_SERVICE_ACCOUNT"
 
 # The names of the files in the folder.

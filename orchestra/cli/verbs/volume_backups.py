@@ -4,9 +4,9 @@ The "annex" is the part of a backup file that holds the volumes' data. Each volu
 temporary volume snapshot, which is then restored in the same way as by `orchestra volume restore`.
 
 A "claim" is a PersistentVolumeClaim. A `ClaimedVolume` reads and changes the PersistentVolume that is bound
-to a claim. An annotation of that volume holds its "record" (`Copies`), which lists its snapshots (each a
-`Copy`) and the "task" that is requested for it, such as a restore. A `Session` is one run of the command,
-with its flags (`options`), its output streams and its API client.
+to a claim. That volume has an annotation, called its "record" and parsed as `Copies`, which lists its
+snapshots (each a `Copy`). The command requests a restore by writing a "task" into the record. A `Session` is
+one run of the command, with its flags (`options`), its output streams and its API client.
 """
 
 import asyncio
@@ -138,7 +138,7 @@ async def _restore_volume(session: Session, annex: Annex, saved: SavedVolume, no
     volume_name, _ = await claim.update_record(add_snapshot)
     try:
         await session.client.put_volume(volume_name, name, chunks())
-        # Request the restore in the volume's record, and wait until that task has ended.
+        # `follow` waits until the task has ended. With `quietly`, it prints only problems, and no progress.
         volume_name, task = await claim.request_task(record.RESTORE, node, name)
         ended = await claim.follow(volume_name, task, quietly=True)
         if ended.failed:

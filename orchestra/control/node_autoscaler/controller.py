@@ -5,14 +5,16 @@ Nodes, and runs the *provider*, the administrator's program that starts and stop
 
 A *shape* is a kind of node that the provider offers, like a node group of Kubernetes' cluster-autoscaler. An
 *order* is a request to the provider for more nodes. Each shape has a *record* of its open orders and recent
-failures, which is stored in a ConfigMap. A record's `coming` counts the ordered nodes that are not yet Ready
-and free of the taints for node conditions. Its `newcomers` are those of them that have registered already,
-and its `retry` is the time at which the back-off after a failure ends.
+failures, which is stored in a ConfigMap. A record's `coming` counts the ordered nodes that cannot run pods
+yet. Its `newcomers` are the ordered nodes that have a Node object but still count as `coming`, and its
+`retry` is the time at which the back-off after a failure ends.
 
 A node that is being removed passes through *stages*, which are stored in an annotation (`state.py`): DRAINING
 (its pods are evicted), REMOVING (the provider has been asked to remove it) and REMOVED (the provider has
-succeeded). A *restricted* label is a node label that only an administrator may set. A shape's restricted
-labels are never copied to nodes, because any node can claim to have any shape.
+succeeded).
+
+This controller copies a shape's labels and taints to its nodes, except for *restricted* labels, which only an
+administrator may set. A node declares its own shape, and could otherwise obtain them by naming any shape.
 """
 
 import asyncio
@@ -204,7 +206,8 @@ class NodeAutoscaler:
         self._explain(plan)
         await asyncio.sleep(_PAUSE_FACTOR * busy_ns / NS_PER_SECOND)
         records = map(self._record_of, self._provider.shapes)
-        # The back-off is checked at the plan's time, because one that has ended since needs one more round.
+        # Compare with the plan's time, not with the current time. If a back-off has ended in between, this
+        # plan has ordered no nodes because of it, so another round is needed.
         is_waiting = any(each.coming or each.is_backing_off(self._planned_at) for each in records)
         has_leaving_nodes = any(stage_of(node).name for node in self._informer_of(NODE).list())
         return bool(is_waiting or has_leaving_nodes or plan.unneeded or self._rounds_left)
@@ -290,7 +293,8 @@ class NodeAutoscaler:
         record = before.with_arrivals(self._nodes_of(shape))
         await self._write_record(shape, record)
         seconds = self._provider.timeout_seconds
-        # A deadline further in the future than any order could have was computed with a wrong clock.
+        # An order sets its deadline `seconds` ahead. If it is more than twice as far away, the clock was
+        # wrong or has been set back, and the order counts as late so that it cannot stay open for too long.
         is_late = not 0 <= record.deadline - self._now() <= 2 * seconds + 1
         if record.coming and is_late and (self._run is None or self._run.shape is not shape):
             await self._record_failure(

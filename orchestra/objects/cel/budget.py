@@ -37,8 +37,8 @@ class CostBudget:
     def __init__(self, cost: int = REQUEST_COST_MAX) -> None:
         self.cost_left = cost
         self.work_left = cost * WORK_PER_COST
-        # Regular expressions by their source, whose compilation has been charged and is not charged again.
-        # `library/strings.py` adds a limited number of them.
+        # A cache of compiled regular expressions, by their text, so that the budget pays only once for
+        # compiling each. `library/strings.py` fills it, and limits its size.
         self.patterns: dict[str, Pattern] = {}
 
 

@@ -64,7 +64,8 @@ class Program:
         except RecursionError:
             raise EvalError("the values or variables are nested too deeply") from None
         finally:
-            # The operation that exceeded the limit was not carried out, so its full cost is not deducted.
+            # Deduct what the run has spent. A run that hit a limit is charged that limit plus 1, because the
+            # operation that would have exceeded it was not carried out.
             budget.cost_left -= cost - max(run.cost_left, -1)
             budget.work_left -= work - max(run.work_left, -1)
             if budget.cost_left < 0 or budget.work_left < 0:

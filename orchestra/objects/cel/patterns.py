@@ -7,7 +7,8 @@ limit, and so has the cache. A pattern's size is the number of "instructions" in
 RE2 holds the GIL while it compiles, which stops all threads. So a master (a control plane server) sends
 patterns that may be slow to compile to "the worker", a child process, by calling `PatternWorker.ask`. In
 programs other than a master, `ask` is None. Waiting for the worker blocks, so it should happen in a thread.
-`YIELD_HOOK.get() is None` means that the code is running on the event loop instead.
+The context variable YIELD_HOOK is used here only to tell where the code runs: it is None on the event loop,
+and set in such a thread.
 
 A "budget" limits the CPU time of one CEL evaluation or one validation.
 """
@@ -138,7 +139,10 @@ _SPEND: Final[ContextVar[Spend]] = ContextVar("spend", default=lambda _: None)
 
 @contextmanager
 def charged_to(spend: Spend) -> Iterator[None]:
-    """Sets the default `spend` of `compile_pattern`. It applies to literal patterns in CEL expressions."""
+    """Makes `spend` the default of `compile_pattern` within the block.
+
+    The CEL compiler passes no `spend` when it checks a constant pattern, as in `name.matches("^a+$")`.
+    """
     token = _SPEND.set(spend)
     try:
         yield
@@ -149,13 +153,13 @@ def charged_to(spend: Spend) -> Iterator[None]:
 def compile_pattern(pattern: str, spend: Spend | None = None, *, is_searched: bool = True) -> Pattern:
     """Compiles a pattern, or finds it in the cache. Raises: PatternError, and whatever `spend` raises.
 
-    Compiling takes at least half a microsecond per instruction. So before an attempt with the large memory
-    limit, and before the event loop would wait for the worker, `spend` is charged as many instructions as fit
-    in `_USUAL_BYTES`. Callers on the event loop have a smaller budget than that, so `spend` raises, and they
-    repeat their evaluation in a thread.
+    `spend` also keeps slow patterns off the event loop. It is charged about 87,000 instructions (as many as
+    fit in `_USUAL_BYTES`) in advance in two cases: before an attempt with the large memory limit, and when
+    code on the event loop has a pattern that needs the worker. Callers on the event loop have a smaller
+    budget than that, so `spend` raises, and they repeat their evaluation in a thread.
 
-    is_searched: False if the caller only validates the pattern, and will not search with it. The charge for
-        waiting for the worker is then left out.
+    is_searched: False if the caller only validates the pattern, and will not search with it. The second case
+        is then not charged, and on the event loop the pattern is compiled without asking the worker.
     """
     spend = spend or _SPEND.get()
     if (classes := pattern.count("\\p") + pattern.count("\\P")) > CLASSES_MAX:

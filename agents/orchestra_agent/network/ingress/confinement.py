@@ -19,10 +19,11 @@ def detect_environment(
     folder: the proxy's folder in the agent's data directory.
     is_isolated: whether the node runs containers in Linux namespaces.
     has_relay: whether a second HAProxy forwards connections from the machine's ports to the proxy, through
-        Unix sockets. That is needed if the pod network is a separate namespace of an agent that is not root.
+        Unix sockets. An agent that is not root needs it, because its pod network is in a separate network
+        namespace, in which the proxy cannot listen on the machine's ports.
     """
     program_folders = _folders_of(program)
-    # True only if the agent is the machine's real root, and not merely root in a user namespace.
+    # `host_uid` is the agent's uid outside its user namespace, so it is 0 only for the machine's real root.
     is_root = not user_ids.host_uid()
     # The folders that the proxy's user must be able to enter: without a mount namespace, also their parents.
     required_folders = (

@@ -190,8 +190,8 @@ class ProxyPod:
         # `state.plan.grace_ns` is the manifest's terminationGracePeriodSeconds.
         if not state.deleted or (at_once and state.grace_ns and state.stage is Stage.STOPPING):
             grace_ns = 0 if at_once else state.plan.grace_ns
-            # Normally a pod stops only after the control plane has confirmed that no node routes to it any
-            # more. `skip_drain` skips that wait, because no confirmation will come for this pod.
+            # A deleted pod normally keeps running until the control plane confirms that no node routes to it
+            # any more. `skip_drain` skips that wait, because a static pod gets no such confirmation.
             await self._registry.tell_by_uid(worker.uid, events.PodDeleted(grace_ns, skip_drain=True))
 
     async def prepare(self, program: HAProxyProgram, desired: DesiredConfig) -> None:
@@ -227,9 +227,10 @@ class ProxyPod:
     async def wait_for_open_requests(self, endpoints: frozenset[Address]) -> None:
         """Waits, for at most a second, until HAProxy has no open request to any of these endpoints.
 
-        The agent acknowledges their removal only afterwards, and their pods get SIGTERM only when all nodes
-        have done so. The endpoints' own nodes cannot check for open requests, since to them a connection with
-        a request looks like an idle one.
+        This lets a terminating backend pod finish its requests. That pod gets SIGTERM only after every agent
+        has told the control plane that it has removed the endpoint, and this agent does so after this wait.
+        The backend's own node cannot do the waiting, because it cannot tell a busy connection from an idle
+        one.
         """
         pause = _FIRST_PAUSE_S
         # An error means that HAProxy has exited, and so has no open requests.
@@ -246,8 +247,8 @@ class ProxyPod:
     def _attach_volume(self, worker: LocalPod, program: HAProxyProgram) -> None:
         """Links `folder` to the pod's volume, and creates the object that configures HAProxy there."""
         # The volume is mounted only in the mount namespace of the spawner, the containers' parent process.
-        # `spawner_root` is the path prefix that leads there: /proc/self/fd/N, or "" if it is our namespace.
-        # Replace /proc/self in it, because the agent's subprocesses have to follow the link too.
+        # `spawner_root` is /proc/self/fd/N, where N is our descriptor of that namespace's root directory, or
+        # "" if we share the namespace. Replace `self` with our pid, so the link works in subprocesses too.
         root = self._context.runtime.spawner_root.replace("/proc/self", os.path.realpath("/proc/self"))
         self.folder.parent.mkdir(mode=0o711, exist_ok=True)
         self.folder.unlink(missing_ok=True)

@@ -49,8 +49,8 @@ def server_arguments(keepalive: Keepalive, request_bytes_max: int, response_byte
         ("grpc.absolute_max_metadata_size", METADATA_BYTES_MAX * 2),
         ("grpc.max_concurrent_streams", STREAMS_PER_CONNECTION_MAX),
         *_keepalive_arguments(keepalive),
-        # gRPC counts more frequent pings as abuse. By default, node agents (like the kubelet) and the server
-        # both ping every second. Half of the server's interval leaves a margin for pings that arrive early.
+        # gRPC disconnects a client that keeps pinging more often than this. By default, node agents ping at
+        # the server's own interval of one second, so half of it leaves a margin for pings that arrive early.
         ("grpc.http2.min_ping_interval_without_data_ms", keepalive.interval_ms // 2),
         ("grpc.http2.max_ping_strikes", 10),
         # Two servers must not share a port by accident.

@@ -6,12 +6,13 @@ master sends an older version or lacks the volume, the node's agent reports its 
 
 A volume's version, unlike a store revision, can be compared across a restore. It is the tuple of a
 `generation` (how often the data was replaced or moved), a `serial` (which rises with changes such as a new
-snapshot) and the `size`. `advance` takes the greater of the volume's version and `beyond`, and increments its
-serial. With `new_data` it also increments the generation.
+snapshot) and the `size`. `advance(volume, beyond=other)` gives a volume a version that is newer than both its
+own and `other`. With `new_data` it also begins a new generation.
 
 The annotation COPIES lists a volume's copies: its snapshots, and its *replica*, which is the copy on another
 node that can take over, and has the name REPLICA. It also queues *chores* (`Cleanup`), which are tasks for a
-node. A chore whose `keep` is set tells the node to turn its outdated data into that snapshot or replica.
+node. A chore's `keep` is an optional `Copy`. If it is set, the node does not delete its outdated data of the
+volume, but renames the folder so that it becomes that snapshot or replica.
 
 No data is deleted because of a node's report: data that is superseded is *set aside* as a snapshot whose name
 begins with SET_ASIDE. Only after a restore can a node take a volume over from another node, or recreate a
@@ -40,7 +41,7 @@ from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import storage
 
 # For this long after a restore, a node with a newer record can take its volume back from the node that the
-# store names. Later, pods have worked there for too long, and the reporting node's data is only set aside.
+# store names. After that, a takeover would undo too many writes, so the reporting node's data is set aside.
 TAKEOVER_NS: Final = 24 * 3600 * NS_PER_SECOND
 # The annotations that are copied from a node's record. They describe the volume's copies and its
 # provisioning.
@@ -130,7 +131,8 @@ def adopt_node_record(
     is_same = record.metadata.uid == volume.metadata.uid
     if not stored_node or not recorded_node:
         return False
-    # A claim that had no volume yet in the backup may since have got a second, empty volume of the same name.
+    # If a claim got its volume only after the backup was taken, the restored store provisions it again. The
+    # stored volume is then a duplicate, with the same name but another uid, and this node has the original.
     is_duplicate = (
         restored_ns is not None
         and not is_same

@@ -2,10 +2,11 @@
 
 An agent is Orchestra's kubelet. `plans/pod_garbage_collector.py` has the rules.
 
-A *fenced* pod, such as one of a StatefulSet, must never run twice at once, so it stays in the store until it
-has certainly stopped. Most fenced pods are killed by their agent when the node's lease expires, and can be
-removed after that. A *pinned* pod is a fenced pod whose data is on its node. It runs without a lease, so only
-its agent can confirm that it has stopped. This controller marks it as deleted, and leaves it in the store.
+A *fenced* pod, such as one of a StatefulSet, must not be replaced while it may still be running, so it stays
+in the store until it has certainly stopped. It runs only while its agent holds a *lease*, a time-limited
+permission that heartbeats renew, and so can be removed once that has expired. The exception is a *pinned*
+pod, a fenced pod whose data is on its node. It needs no lease, so only its agent can confirm that it has
+stopped. This controller marks it as deleted, and leaves it in the store.
 
 `delete_options` makes a pod's uid the precondition of a delete, and `unless_gone` ignores that a write fails
 because the pod is gone or replaced. `run_in_batches` runs writes concurrently, a limited number at a time.
@@ -154,6 +155,6 @@ class PodGarbageCollector:
         log.info("removing pod", pod=f"{namespace}/{name}", why=reason)
         if pod.spec.nodeName and not is_finished(pod):
             self._recorder.record(pod, "Warning", "DeletionByPodGC", f"The pod is deleted: {reason}")
-        # If a Job has yet to count the pod, this sets the condition DisruptionTarget for its failure policy.
+        # A Job's pod gets the condition DisruptionTarget first, which the Job's podFailurePolicy may match.
         await mark_job_pod_disrupted(self._objects, pod, "DeletionByPodGC", reason)
         await unless_gone(self._objects.delete(POD, namespace, name, options))

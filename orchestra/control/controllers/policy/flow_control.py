@@ -77,7 +77,8 @@ class FlowControlReconciler:
                 return
             # This is None if the stored object needs no correction.
             corrected = None if default is None else corrected_default(stored, default)
-            # An outdated default is one that another release has created, and that this release lacks.
+            # Delete a default of another Orchestra version that this version does not have. It is recognized
+            # by the annotation `apf.kubernetes.io/autoupdate-spec: "true"`.
             if default is None and is_outdated_default(stored):
                 # `unchanged` makes the object's resourceVersion a precondition.
                 await self._writes.delete(_ALL, stored, unchanged=True)

@@ -2,8 +2,8 @@
 
 `function` and `method` declare a CEL function by its name, parameter types, result type and implementation,
 and optionally by a function that computes its cost as Kubernetes counts it. An implementation's first
-argument, `run`, is the state of the evaluation. It also limits "work", Orchestra's own measure of time and
-memory. `Optional` is a CEL optional with a value, and NONE is the empty one.
+argument, `run`, is the state of the evaluation. `run.charge_work` accounts for CPU time that Kubernetes' cost
+leaves out, and raises at a limit. `Optional` is a CEL optional with a value, and NONE is the empty one.
 """
 
 import re

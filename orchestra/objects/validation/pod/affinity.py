@@ -2,11 +2,11 @@
 
 `spec.py` calls it for each pod spec. PersistentVolumes and ResourceSlices use `validate_node_selector`.
 
-An error that is added to `errors.lenient` breaks a rule that Orchestra 0.4.0 did not enforce. It rejects only
-writes through Kubernetes' REST API. Writes through Orchestra's own gRPC API succeed with a warning, so that
-existing manifests keep working. `with_kubernetes_path` takes our path of a field, and the different path at
-which Kubernetes reports its errors. Each function in `names` checks one syntax, and `errors.check` applies
-such a function to a value and records its error.
+`errors.lenient` is for rules that Orchestra 0.4.0 did not enforce. Breaking one fails a write through
+Kubernetes' REST API, but only causes a warning in Orchestra's own gRPC API, so that existing manifests keep
+working there. `errors.with_kubernetes_path(ours, theirs)` is for an error that Kubernetes reports at another
+field path than we do: REST clients get `theirs`. Each function in `names` checks one syntax, and
+`errors.check` applies such a function to a value and records its error.
 """
 
 from collections import Counter

@@ -4,14 +4,14 @@ An admission policy is a ValidatingAdmissionPolicy. `reviewing.py` builds an `At
 that a webhook or a policy may match. It provides the request's objects as JSON, and the fields of the
 AdmissionRequest.
 
-A "form" (a `Resource`) is one API group and version in which a kind is served. Its `stored` is the `Kind` as
-which the objects are stored, which all their forms share. Its `resource` is the name for error messages, such
-as `deployments.apps`. With `matchPolicy: Equivalent`, a rule may match a request in another form than the
-request's own, and the objects are then converted. `document_of` converts an object to its JSON in a form, and
-`object_of` decodes such JSON.
+A "form" (a `Resource`) is a kind in one API version, such as HorizontalPodAutoscaler in `autoscaling/v1`.
+All forms of a kind serve the same objects, and `form.stored` is the `Kind` in the storage version.
+`form.resource` is the name for error messages, such as `deployments.apps`. With `matchPolicy: Equivalent`, a
+rule may match a request in another form than the request's own, and the objects are then converted.
+`document_of` converts an object to its JSON in a form, and `object_of` decodes such JSON.
 
 `run_in_thread_if_long(is_long, step)` runs a step that has no I/O, in a thread if `is_long`. `weight_of`
-estimates the work on an object, in bytes.
+estimates how slow an object is to process, as the size in bytes of a plain text that takes equally long.
 """
 
 import math
@@ -94,14 +94,14 @@ class Attributes:
     warn: Callable[[str], None] = DEFAULT_OPTIONS.warn
     # The event loop time by which all of the request's webhooks must have responded.
     webhook_deadline: float = math.inf
-    # A callback that `reviewing.py` sets. It takes the message that a mutating webhook's patch has produced,
-    # makes it the object to be written, and updates `obj` to it, with defaults. Raises: BadRequest.
+    # Makes its argument, the object as a mutating webhook has patched it, the object to be written, and
+    # updates `obj`. `reviewing.py` sets this callback. Raises: BadRequest.
     set_object: Callable[[Any], None] = field(init=False)
     # Checks that `snapshot` and the objects from `lookups`, which come from caches, are current. Otherwise it
     # raises an exception that restarts the write. It is awaited before any webhook is called.
     check_preconditions: Callable[[], Awaitable[None]] = _already_current
-    # Two caches by (form, whether it is the old object): of the JSON documents, and of their encodings. Each
-    # value begins with the source from which it was computed, to detect that a webhook has replaced it.
+    # Two caches, keyed by (form, whether it is the old object). Their values are (object, its JSON) and
+    # (JSON, its bytes). An entry is stale once a webhook's patch has replaced the first item of its pair.
     _documents: dict[tuple[Resource, bool], tuple[ApiObject, Json]] = field(default_factory=dict)
     _encoded: dict[tuple[Resource, bool], tuple[Json | None, bytes]] = field(default_factory=dict)
 
@@ -235,8 +235,8 @@ class Attributes:
     def annotate(self, key: str, value: str, *, quoted: Kind | None = None) -> None:
         """Adds an annotation to the request's audit event.
 
-        quoted: the kind of the object whose content the value contains. Such an annotation is logged only if
-            the audit log would also record the object itself.
+        quoted: set it if `value` reveals part of an object, such as a Secret, to that object's kind. The
+            annotation is then dropped unless the audit log also includes the bodies of objects of that kind.
         """
         self.author.annotate(key, value, quoted)
 
