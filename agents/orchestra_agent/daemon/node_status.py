@@ -61,19 +61,17 @@ class NodeStatus:
         message = wire.Register(
             name=settings.name,
             instance=instance,
-            # These four flags announce optional features of the protocol. `attended`: the spawner, the
-            # process that runs the containers, notifies the master if the agent dies. `follows_loads`: the
-            # master may send a list of autoscaled pods (FollowLoads), whose usage the agent then reports.
-            # `takes_tokens`: a pod's ServiceAccount token may be sent with the pod. `serves_node_logs`: the
-            # agent answers requests for the node's own logs.
+            # If this agent dies, the process that runs its containers (the spawner) tells the master.
             attended=True,
+            # On request, this agent keeps reporting the usage of pods that have a HorizontalPodAutoscaler.
             follows_loads=True,
+            # The master may send a pod's ServiceAccount token together with the pod.
             takes_tokens=True,
             serves_node_logs=True,
             features=core.NodeFeatures(supplementalGroupsPolicy=True),
             runtime_handlers=self._runtime_handlers(),
-            # A random number that is stored in the data directory. The master recognizes a restarted agent
-            # by it.
+            # A random id of the agent's data directory, stored in it. It lets the master tell a restarted
+            # agent from a second agent with the same node name.
             home=str(SpawnerFiles(settings.data_dir).node_tag()),
             labels=facts.labels(settings.name, isolation, cgroups.version, settings.labels),
             node_info=facts.system_info(isolation),

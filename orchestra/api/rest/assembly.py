@@ -31,7 +31,8 @@ def rest_api(
     contact_problem: returns why this master has lost contact with the other masters, or "" if it has not.
     The default, `str`, always returns "".
     """
-    # Both APIs share the record of open watches. `outbound` makes the requests to aggregated API servers.
+    # REST and gRPC watches count toward one limit, in `open_watches`. `outbound` makes the requests to
+    # aggregated API servers.
     routes = Routes(objects, server.objects.open_watches, Aggregator(objects, server.outbound))
     api = RestApi(routes, gate, contact_problem)
 

@@ -25,9 +25,9 @@ class ClusterState(TypedDict):
     """A running LocalCluster, as it is saved in JSON. Its file descriptors must stay open across the exec."""
 
     data_dir: str
-    # Whether the data directory is removed when the cluster stops, and whether volumes with data prevent
-    # that.
+    # Whether the data directory is removed when the cluster stops.
     is_temporary: bool
+    # If true, a temporary data directory is kept after all if a persistent volume in it has data.
     keeps_volumes: bool
     # The API address of each master, by name.
     servers: dict[str, str]

@@ -11,13 +11,11 @@ class KindDefinition:
 
     A subclass in `orchestra.objects.custom.definition` sets these attributes, and adds the validation rules.
     When the CustomResourceDefinition changes, a new instance replaces this one in the registry.
-
-    An AddedKind has only the names of a custom kind, and a Resource describes the kind in one API version.
     """
 
-    # The kind's names. They stay the same across revisions of the definition.
+    # Identifies the custom kind, without a version or a schema. All revisions of the definition share it.
     kind: AddedKind
-    # The versions that are served. There may be none.
+    # The versions that are served, if any. A `Resource` describes the kind in one API version.
     forms: Sequence[Resource]
     # Every version by its apiVersion, whether it is served or not.
     versions: Mapping[str, Resource]

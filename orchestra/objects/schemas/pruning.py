@@ -50,8 +50,8 @@ class Pruner:
                 continue
             child = properties.get(key, map_values)
             if child is None:
-                # `allows_additional` is the value of a boolean `additionalProperties`, or None without that
-                # keyword. Even with false, pruning keeps the key, and leaves its rejection to validation.
+                # `allows_additional` is None if the schema has no `additionalProperties`. If that keyword is
+                # true or false, the key is kept. With false, validation rejects the key later.
                 if node.allows_additional is not None:
                     child = _EMPTY_SCHEMA
                 elif keep_unknown:

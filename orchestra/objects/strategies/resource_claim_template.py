@@ -2,9 +2,6 @@
 
 A ResourceClaimTemplate describes the ResourceClaim to create for each pod that refers to it. The base class
 in `strategy.py` documents each attribute and hook of a strategy.
-
-A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes, such as
-those through Orchestra's gRPC API, just get a warning, because Orchestra 0.4.0 accepted such objects.
 """
 
 from orchestra.objects.defaults import set_device_claim_defaults
@@ -34,6 +31,8 @@ class ResourceClaimTemplateStrategy(Strategy[resource.ResourceClaimTemplate]):
         from orchestra.objects.validation.devices import validate_claim_spec
         from orchestra.objects.validation.metadata import validate_template_metadata
 
+        # Orchestra 0.4.0 accepted invalid metadata here. For compatibility, `errors.lenient` rejects it only
+        # in the REST API. Other writes, such as those through Orchestra's gRPC API, just get a warning.
         validate_template_metadata(errors.lenient, obj.spec.metadata, "spec.metadata")
         validate_claim_spec(errors, obj.spec.spec, "spec.spec")
 

@@ -19,8 +19,8 @@ from orchestra.objects.copying import copy_of
 from orchestra.pb import core, networking
 
 USUAL_API_PORTS: Final = (443, 6443)
-# No cluster has more masters than this. A longer list was not written by the leading master, and would add as
-# many rules to each policy.
+# No cluster has more masters than this. If the Endpoints object `kubernetes` lists more, someone has edited
+# it, and it is ignored. Otherwise each of its entries could add a rule to every policy.
 _SERVERS_MAX: Final = 64
 
 # The IP address of a master, in its shortest form, and the TCP port of its API.

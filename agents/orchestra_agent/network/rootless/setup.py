@@ -36,7 +36,8 @@ from orchestra_agent.settings import AgentSettings
 
 log = get_logger("agent.network")
 
-# The id of the network that has a VXLAN tunnel to other machines, and also the holder's argument for that.
+# The id of the pod network for clusters that may span several machines. As a command-line argument, it tells
+# the holder to forward the UDP port of the VXLAN tunnel between the nodes into the network namespace.
 _TUNNEL: Final = "tunnel"
 # The maximum length of a network's id.
 _NETWORK_ID_CHARS: Final = 8
@@ -85,7 +86,7 @@ def enter_namespaces(settings: AgentSettings) -> None:
     netns.pod_network.unavailable_reason = rootless.why_no_network()
     if netns.pod_network.unavailable_reason or settings.network == HOST:
         # There will be no pod network (with HOST, pods share the machine's network). So only enter a user
-        # namespace that owns the data directory's files.
+        # namespace: that of the running spawner for this data directory, or else a new one.
         user_namespace.enter_for(settings.data_dir)
         return
     _holder.uid = os.geteuid()
@@ -205,7 +206,8 @@ def _adopt_namespaces(message: str, user_fd: int, network_fd: int) -> None:
             raise OSError(message)
         if not pod_network.is_rootless:
             pod_network.fd = os.dup(network_fd)
-            # The tunnel's packets leave from the namespace's own address in slirp4netns' subnet.
+            # slirp4netns connects the network namespace to the machine's network. Outgoing VXLAN packets use
+            # `uplink.ADDRESS`, the address of its tap device in the namespace, as their source address.
             pod_network.tunnel_source = uplink.ADDRESS if _holder.network_id == _TUNNEL else None
 
 

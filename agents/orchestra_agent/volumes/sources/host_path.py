@@ -58,9 +58,11 @@ def check_visible(path: Path, spawner_root: str) -> None:
     """Checks that containers will see the same folder at a path of the node as the agent does.
 
     A rootless agent's containers get their mounts from the mount namespace of the spawner (their parent
-    process). The agent sees that namespace below `spawner_root`, which is "" if the spawner has none of its
-    own. The namespace may lack a disk that was mounted after its creation, and containers would then write to
-    the folder under the mount point. The containers of a root agent get the agent's own mounts.
+    process). That namespace may lack a disk that was mounted after its creation, and containers would then
+    write to the disk's empty mount point instead. The containers of a root agent get the agent's own mounts.
+
+    `spawner_root` is a path prefix: at `spawner_root + "/data"`, the agent sees the spawner's /data. It is ""
+    if the spawner has no mount namespace of its own.
 
     Raises: VolumeFailure, OSError.
     """

@@ -33,9 +33,9 @@ from orchestra.store.objects.extension_client import aggregated_server, routine_
 
 log = get_logger("controllers.aggregation")
 
-# This annotation of an APIService lists the namespaced resources of its server. Because it is stored, even a
-# new leading master knows whether the deletion of a namespace has to wait for a server that is down. It is
-# absent if the server has no namespaced resources, or has never answered a check.
+# This annotation of an APIService lists the namespaced resources of its server. It is absent if the server
+# has none, or has never answered a check. The deletion of a namespace waits only for servers that have the
+# annotation. It is stored in the APIService so that this also works after a restart, while a server is down.
 NAMESPACED_RESOURCES_ANNOTATION: Final = "orchestra.dev/namespaced-resources"
 # The most kinds of one server that are watched, since each watch takes a connection. Objects of further kinds
 # are not garbage collected, but they are still deleted with their namespace.
@@ -152,9 +152,9 @@ class AggregatedApis:
     ) -> NamespaceDeletionResult:
         """Deletes all objects of a namespace from aggregated servers.
 
-        With `from_servers_in_namespace`, only the servers whose Service is in that namespace are called.
-        Without it, only the other servers are. The namespace controller calls the former while their pods
-        still run, and the latter once the namespace's pods are gone.
+        With `from_servers_in_namespace`, only the servers whose Service is in that namespace are called. The
+        namespace controller does that before it deletes the namespace's pods, since those servers would then
+        be down. Without the flag, only the other servers are called.
         """
         result = NamespaceDeletionResult({}, [], [])
         # The group and the plural of each handled resource, which may be served in several versions.
@@ -236,8 +236,8 @@ class AggregatedApis:
         try:
             while True:
                 try:
-                    # A server may be scaled to zero while it is idle. Calls that are marked as routine
-                    # neither scale it up nor count as its use.
+                    # Orchestra can scale an idle server to zero pods, and back up when a request arrives.
+                    # Requests inside `routine_calls` neither scale it up nor keep it running.
                     with routine_calls():
                         resource_version = await self._relist(kind, cache)
                         while True:

@@ -1,9 +1,9 @@
 """The two controllers that use the cluster's certificate authority (CA).
 
 `SigningReconciler` combines Kubernetes' CSR signer and CSR cleaner. `RootCaReconciler` is its root CA
-publisher. The master passes both an implementation of the `Authority` protocol. The controller framework
-waits until a reconciler's `informers` are synced, queues `all_keys`, and calls `reconcile` for queued keys.
-The result DONE means that a key waits for the next change, and `requeue_at` also queues it at a given time.
+publisher. `manager.py` creates both. The controller framework waits until a reconciler's `informers` are
+synced, queues `all_keys`, and calls `reconcile` for queued keys. The result DONE means that a key waits for
+the next change, and `requeue_at` also queues it at a given time.
 """
 
 import contextlib
@@ -52,7 +52,7 @@ class Authority(Protocol):
         ...
 
     def front_proxy_certificates(self) -> bytes:
-        """Returns the CA certificates with which aggregated API servers authenticate the masters, as PEM."""
+        """Returns the CA certificates, as PEM, with which aggregated API servers verify the main one."""
         ...
 
     async def sign(self, request: CertificateSigningRequest) -> bytes:

@@ -1,8 +1,8 @@
 """Time series of resource usage, in memory, for the plots of the dashboard's history. It does no I/O.
 
 A "subject" (a pod, a workload, a namespace, a node or the cluster) has one series. Each sample is packed into
-14 bytes, and masters send samples to each other in that form. Older samples are downsampled: all samples of a
-"step" of five minutes are merged into one. Times are seconds since the Unix epoch.
+14 bytes, and is replicated between the control plane servers in that form. Older samples are downsampled: all
+samples of a "step" of five minutes are merged into one. Times are seconds since the Unix epoch.
 """
 
 import math
@@ -23,9 +23,9 @@ OTHER_SERIES_MAX: Final = 10_000
 # A series that has had no sample for this long has ended, and a new one may replace it.
 _ENDED_SECONDS: Final = 2 * STEP_SECONDS
 
-# The time, the four measurements as half-precision floats, and the restarts. Each measurement is first
-# divided by its entry in _UNITS, so the floats reach 65,504 cores, 4 PiB and 64 GiB/s. Their relative error
-# is below 0.1 % above 4 MiB and 64 bytes/s.
+# The time, the four measurements as half-precision floats, and the restarts. Each measurement is divided by
+# its entry in _UNITS, so that it fits: the maximum is 65,504 cores, 4 PiB of memory and 64 GiB/s of traffic.
+# Rounding changes a value by less than 0.1 %, unless it is tiny (below 4 MiB of memory or 64 bytes/s).
 _PACKED: Final = Struct("<I4eH")
 _UNITS: Final = (1, 1 << 36, 1 << 20, 1 << 20)
 _HALF_MAX: Final = 65504.0
@@ -144,9 +144,10 @@ class UsageSeries:
             self._merged -= expired
 
     def first_after(self, time: int) -> int:
-        """Returns the `since` with which `between` omits all measurements made at or before `time`.
+        """Returns a time from which on the samples contain only measurements made after `time`.
 
-        A downsampled sample covers its whole step, so the step that contains `time` may have to be skipped.
+        That is normally `time + 1`. But a downsampled sample mixes the measurements of its whole step. So if
+        the first sample after `time` is downsampled, the result is the start of the step after `time`.
         """
         is_merged = self._first_from(time + 1) < self._merged
         return (time // STEP_SECONDS + 1) * STEP_SECONDS if is_merged else time + 1

@@ -40,7 +40,7 @@ from orchestra.pb import core
 # Labels and taints with these prefixes describe a machine, so the advice does not set or tolerate them.
 # `_is_system_key` makes two exceptions.
 _SYSTEM_PREFIXES: Final = ("kubernetes.io/", "k8s.io/", "orchestra.dev/")
-# Without a requirement on these labels a pod would pass the filters, but its image would not run.
+# The advice never drops a pod's requirement on these node labels, since its image may not run on other nodes.
 _PLATFORM: Final = ("kubernetes.io/arch", "kubernetes.io/os")
 # The advice never lowers another pod's request below this many times its measured usage.
 _HEADROOM: Final = 2
@@ -95,8 +95,8 @@ def commands_of(
         if edits or any(change.edit_subject for change in changes):
             manual_note = f"in {subject.file}"
     elif edits:
-        # There is no command if the API refuses this update of a pod, or if a workload would not roll out its
-        # new template. `target_of` gives a name such as `deployment/web`.
+        # `edit_command` returns () if the API forbids this update of a pod, or if the workload does not
+        # replace its pods when its template changes. `target_of` gives a name such as `deployment/web`.
         if words := edit_command(subject, edited(subject.source, edits)):
             lines.append(words)
         elif kind_of(subject.source) not in (POD, JOB):
@@ -238,7 +238,8 @@ class ChangeProposer:
                 f"move the data of the claim {claim} to {node}",
                 ChangeImpact.WIDE,
                 ("volume", "move", claim, "--to", node, "-n", namespace),
-                # The search simulates inside `with model.trial():`. The move is undone when that block ends.
+                # `storage.moved` is a context manager that simulates the move. `during_trial` enters it, and
+                # exits it when the simulation of this combination of changes ends.
                 edit_cluster=lambda model: model.during_trial(storage.moved(namespace, claim, node)),
             )
 

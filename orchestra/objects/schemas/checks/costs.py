@@ -107,21 +107,20 @@ class _RuleChecker:
         if max_count is None:
             # Assume a request that is full of the smallest possible values, each followed by a comma.
             max_count = cel.REQUEST_BYTES_MAX // (of_type.min_json_size + 1)
-        # The variable `field_path` is `path` with the rule's index, where errors are reported. The attribute
-        # `field_path` is the rule's `fieldPath`. `program` and `message` are the rule's compiled `rule` and
-        # `messageExpression`.
-        for field_path, compiled in with_paths(path, compiled_rules(node, is_root, self._budget)):
-            self._check_field_path(node, compiled.rule.field_path, f"{field_path}.fieldPath")
-            self._check_program(compiled.program, compiled.rule.rule, field_path, "rule", max_count)
+        # `compiled.rule` is the rule as it was written, and its `field_path` is the optional `fieldPath`.
+        # `compiled.program` and `compiled.message` are its compiled `rule` and `messageExpression`.
+        for rule_path, compiled in with_paths(path, compiled_rules(node, is_root, self._budget)):
+            self._check_field_path(node, compiled.rule.field_path, f"{rule_path}.fieldPath")
+            self._check_program(compiled.program, compiled.rule.rule, rule_path, "rule", max_count)
             if compiled.message is not None:
                 self._check_program(
                     compiled.message,
                     compiled.rule.message_expression,
-                    field_path,
+                    rule_path,
                     "messageExpression",
                     max_count=1,
                 )
-            self._check_old_self(compiled, field_path, uncorrelatable_path)
+            self._check_old_self(compiled, rule_path, uncorrelatable_path)
 
     def _check_field_path(self, node: SchemaNode, text: str, path: str) -> None:
         try:

@@ -64,11 +64,11 @@ class MasterKeys:
         self._saving = asyncio.Lock()
         # The content of the key file, if it is known.
         self._saved = stored if stored.trust.version else None
-        # The state for which `server_tls` was issued: by authority ID, whether the keyring had its key.
+        # The authorities when `server_tls` was last built. Each ID maps to whether the keyring had its key.
         self._issued_for: dict[str, bool] | None = None
-        # Each master confirms in the Trust record which stage it has reached. This is the highest stage that
-        # this master confirms. It is lowered to OPEN if one of its listening servers cannot switch to TLS,
-        # which keeps `orchestra cluster secure` from going on.
+        # `orchestra cluster secure` waits for each master to confirm a stage in the Trust record. This master
+        # confirms none above `stage_max`. `filters/guard.py` sets it to OPEN if one of this master's ports
+        # cannot switch to TLS, so that the command does not proceed.
         self.stage_max = pb.SECURE
         self._set_current(stored.trust, stored.keyring)
 
@@ -83,14 +83,15 @@ class MasterKeys:
         if any(held.values()) and held != self._issued_for:
             self._issued_for = held
             self.server_tls = Tls(
-                # The CA certificates with which peers are verified, including retired ones. A node that was
-                # switched off during a rotation has an old certificate, and is recognized by its public key.
+                # The CA certificates with which peers are verified. Retired ones are included, because a node
+                # that was switched off during a CA rotation must still connect with its old certificate.
                 b"".join(each.certificate for each in trust.authorities),
                 # This master's certificate has the common name `system:master:NAME`.
                 self._chain(MASTER_PREFIX + self.name, self.public_key, (*self._hosts, *self._service_hosts)),
                 self._private_key,
                 requires_client=False,
-                # For callers on this machine, which need no credentials, and to send others a helpful error.
+                # Callers on this machine need no TLS. Remote callers without TLS then get an error message
+                # instead of a failed handshake.
                 allows_plain_text=True,
                 server_name=CLUSTER_TLS_NAME,
             )
@@ -246,9 +247,9 @@ class MasterKeys:
         if self.server_tls is None or trust.stage < pb.MOVING:
             return None
         if trust.awaited and not trust.authorities[0].founding and is_loopback(address):
-            # The masters of a new cluster on one machine have no shared token. `awaited` lists those that
-            # still lack the keyring. Until all have it, they trust each other because they call from the same
-            # machine (see `authn/local_callers.py`).
+            # This cluster is new, and began without a founding authority. The masters in `awaited` do not
+            # have the keyring yet, so they cannot use TLS. Until they do, masters on the same machine use
+            # plain text, and are authenticated by their Unix user (see `authn/local_callers.py`).
             return None
         return replace(self.server_tls, check=self._check_server)
 

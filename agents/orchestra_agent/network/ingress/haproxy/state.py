@@ -8,9 +8,10 @@ A plan's "pools" are its backends. A pool's `rules` are the lines of its section
 `servers` are None if it answers requests by itself. The plan refers to a backend by a "backend key": a digest
 of its rules, its Service port and its protocol, but not of its servers.
 
-HAProxy routes by look-ups in the file routes.map, whose entries `hosts.py` explains. An entry's key is the
-text that is looked up. Its value leads to a backend (by backend key in a plan, by section name in a state) or
-to further entries, whose keys begin with "/": a weighted choice, or a chain of conditional rules.
+HAProxy routes by look-ups in the file routes.map (see `hosts.py`). The longest key that is a prefix of the
+request's host and path wins. Its value usually names a backend: by backend key in a plan, by section name in
+a state. Or it leads to a second look-up, among the keys that begin with "/w" (a weighted random choice of
+backends) or "/c" (a "chain": a list of rules with conditions, such as on headers).
 
 A running HAProxy cannot get new backends, so each configuration has spare ones. Once used, a backend serves
 one Service until the next reload. Its servers are disabled and never deleted, because before HAProxy 3.0 a
@@ -35,9 +36,9 @@ _COMMAND_BYTES_MAX: Final = 30_000
 
 def server_options(name: str) -> str:
     """Returns the options that follow a server's arguments. Servers added at run time inherit no defaults."""
-    # Close idle connections early, before applications close them. The server HELD is the agent's socket that
-    # holds requests while a Service is scaled to zero. A connection to it is never reused, because once the
-    # agent has released a connection, it would not hold the next request on it.
+    # Close idle connections early, before applications close them. HELD is a backup server, a socket of the
+    # agent, where requests wait while a Service has no pods. Once a pod runs, the agent forwards everything
+    # on that connection at once. So it must not be reused for a later request that has to wait.
     return "weight 1 pool-max-conn 0" if name == HELD else "weight 1 pool-max-conn -1 pool-purge-delay 1s"
 
 
@@ -63,7 +64,7 @@ class ProxyState:
 
     # The settings of each frontend that only a reload can change, such as its port, by the frontend's name.
     frontends: dict[str, Frontend]
-    # The "steps" of routing in the frontends: their map look-ups, conditional rules and ACLs.
+    # The parts of the frontends' configuration that route requests: map look-ups, conditional rules and ACLs.
     steps: set[Step]
     # By backend key.
     slots: dict[str, BackendSlot]
@@ -127,8 +128,8 @@ def fresh_state(plan: ProxyPlan) -> ProxyState:
     It has as many spare backends as used ones, so reloads become rarer as the routes grow.
     """
     used = Counter(pool.rules for pool in plan.pools.values() if pool.servers is not None)
-    # The number of spares for each section body: how many backends use it (if several do), and at least the
-    # number that MIN_SPARE_BACKENDS has for that body.
+    # A spare can serve only a pool with the same `rules`. Rules that several pools share get one spare per
+    # pool. MIN_SPARE_BACKENDS sets a minimum for common rules (`|` takes the larger count).
     counts = Counter({rules: count for rules, count in used.items() if count > 1}) | Counter(
         MIN_SPARE_BACKENDS
     )
@@ -227,8 +228,8 @@ def _change_servers(
 def _change_entries(state: ProxyState, entries: Mapping[str, str], change: RuntimeChange) -> dict[str, str]:
     """Adds the commands that change the map, and returns the new leftovers.
 
-    Longer keys are written first and deleted last, so that no request falls to a route that is neither its
-    old nor its new one.
+    Longer keys are written first and deleted last. If the path /a were added before /a/b, for example, a
+    request for /a/b would briefly go to the backend of /a, which is neither its old nor its new one.
     """
     current = state.entries | state.leftovers
     changed = [key for key, value in entries.items() if current.get(key) != value]

@@ -16,8 +16,8 @@ from orchestra_agent.runtime.spawner.linux.descriptors import close_all
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    # These are not imported at run time, because a starting spawner imports this module and then executes
-    # itself again, from a read-only mount of its interpreter (see `own_program.py`).
+    # Importing these would slow the spawner's start. It loads this module, and then restarts with exec (see
+    # `own_program.py`), which discards all imported modules.
     from orchestra_agent.runtime.spawner.isolation.user_namespaces import UserNamespace
     from orchestra_agent.runtime.spawner.protocol import OpenRequest
 
@@ -29,12 +29,14 @@ _ALL_KINDS = [("uts", syscalls.CLONE_NEWUTS), ("ipc", syscalls.CLONE_NEWIPC), ("
 
 
 def enter_own() -> None:
-    """Gives the spawner a mount namespace, so that its mounts do not appear on the host, and end with it.
+    """Moves the spawner into a new mount namespace, so that its mounts do not appear on the host.
 
-    An ordinary user needs a user namespace for that, in which it is root. The spawner then gets a new PID
-    namespace too. It must return to its own PID namespace after each fork into another, and setns(2) allows
-    that only if its user namespace owns it. For an ordinary user, this process exits, and its child continues
-    as the spawner. Raises: OSError.
+    An ordinary user first needs a new user namespace for that, and then a new PID namespace too. To start a
+    container, the spawner switches to the container's PID namespace with setns(2), forks, and switches back.
+    From inside a user namespace, the kernel would refuse the switch back to the host's PID namespace. Only a
+    child can be in the new PID namespace, so this process then exits, and its child continues as the spawner.
+
+    Raises: OSError.
     """
     # `is_host_root` is false for a process that is root only in a user namespace.
     if os.geteuid() == 0 and (syscalls.is_host_root() or _can_return()):

@@ -207,8 +207,8 @@ def _fill_indexes(
 ) -> None:
     """Adds pods for the unfinished indexes that have no pod, up to `free_slots`.
 
-    With backoffLimitPerIndex, an index's last failed pod keeps its finalizer until it is replaced. An index
-    that waits for its retry takes a slot too, which limits the number of these pods.
+    An index that is still in its back-off gets no pod, but uses up a slot too. With backoffLimitPerIndex, its
+    last failed pod keeps its finalizer until it is replaced, so failed pods could otherwise pile up.
     """
     # `missing` yields the indexes below `completions` that are not in the set.
     for index in (tally.completed_indexes | tally.failed_indexes).missing(job.spec.completions):

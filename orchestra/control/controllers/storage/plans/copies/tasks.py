@@ -28,8 +28,8 @@ nanoseconds are those of the monotonic clock, and `observed.wall_seconds` is the
 A volume's directory on a node has subfolders: DATA_FOLDER with the live data, COPY_FOLDER with the last
 complete copy of it (such as the replica), and those of the snapshots. A `Copy` is the record's entry for a
 snapshot or the replica: its name, node, folder and time. `observed.new_snapshot` only builds such an entry.
-A chore has a node, a description of the data, the folders to `remove`, and optionally the `Copy` as which the
-node should `keep` its outdated data.
+A chore has a node, a description of the data, and the folders to `remove`. If its `keep` is set to a `Copy`,
+the node's outdated data of the volume becomes that snapshot or replica.
 """
 
 from dataclasses import replace
@@ -76,8 +76,8 @@ def plan(observed: VolumeObserved) -> CopyStep:
     if task.stage == record.ASKED:
         return _admit(observed, copies, task)
     problem, give_up_ns = _problem(observed, copies, task)
-    # Once the install may have begun, the task can be undone only if the old data is untouched on another
-    # node that is connected.
+    # In the stage INSTALLING, the data on the task's node may have been replaced already. Giving up is then
+    # safe only if the volume's old data is on a different node, and that node is connected.
     is_irreversible = task.stage == record.INSTALLING and (
         task.node == observed.node or not observed.is_connected(observed.node)
     )
@@ -234,8 +234,7 @@ def _advance(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
             RunJob(_job(task), [commands], partial(_record_install, observed, copies, task))
         )
     if task.ready == task.stage:
-        # `ready` names a stage whose copying is done. The other volumes that move with this one may not be as
-        # far.
+        # The copying of this stage is done. Wait until the volumes that move with this one have caught up.
         return Wait() if move_groups.is_ahead(observed, task) else _next_stage(observed, copies, task)
     if task.stage == record.STOPPING:
         # Wait for the pods that used the volume when the hold began. Newer pods cannot start during the hold,
@@ -334,9 +333,8 @@ def _record_install(observed: VolumeObserved, copies: Copies, task: Task, result
         copies.snapshots.append(aside)
         task.summary += f"; the data that was there is snapshot {aside.name}"
     if task.verb == record.RESTORE and task.node == observed.node:
-        # `new_data` increments a counter of data replacements in the annotation orchestra.dev/version. Nodes
-        # save the PersistentVolume too. After the cluster is restored from a backup, that annotation shows
-        # whether a node's saved one is newer than the restored one.
+        # `new_data` records that the data was replaced, by increasing a version number in an annotation of
+        # the PersistentVolume (see `objects/volumes/versions.py`).
         return replace(
             _succeed(copies, task, "VolumeRestored", f"is restored from {task.name}"), new_data=True
         )
