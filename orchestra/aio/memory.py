@@ -54,7 +54,8 @@ def collect_all() -> int:
 def release_memory_soon() -> None:
     """Schedules a release of memory in a few seconds. Further calls until then share that release.
 
-    A process with a large heap only collects its young objects, and keeps the free pages for later work.
+    The release runs Python's garbage collector on generations 0 and 1. It then calls `release_memory`, unless
+    the heap is so large that this would block the event loop.
     """
     loop = asyncio.get_running_loop()
 

@@ -1,8 +1,8 @@
 """Wraps the handlers of etcd's services as gRPC methods that fail with etcd's errors. `server.py` uses it.
 
 The wrappers also end streams when the server stops, and implement etcd's "require leader" option: a client
-that sets it gets an error while the Raft group has no leader, instead of waiting. They add no deadline to
-those of the client and the store.
+that sets it gets an error while the Raft group has no leader, instead of waiting. The wrappers set no timeout
+of their own.
 
 Orchestra serves etcd's API from its own Raft-replicated store. Each master (control plane server) is a member
 of that Raft group, and `Backend` is the local member. An `RpcStatus`, such as NO_LEADER or STOPPED, is the
@@ -36,8 +36,8 @@ from orchestra.store.kv.contract import NotProposed, StoreUnavailable
 
 log = get_logger("etcdapi")
 
-# Takes the request, and returns the response as a message or encoded. The request is encoded if the handler
-# is decorated with `with_encoded_requests`, which `takes_encoded` tests.
+# Takes the request, and returns the response as a protobuf message or as serialized bytes. A handler that is
+# decorated with `with_encoded_requests` (`takes_encoded` tests this) gets the request as bytes too.
 UnaryHandler = Callable[[Any], Awaitable[Any]]
 # Takes the request or the stream of requests, and writes its responses to the context.
 StreamHandler = Callable[[Any, Context], Awaitable[None]]

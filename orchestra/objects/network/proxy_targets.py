@@ -115,8 +115,8 @@ def declared_port(pod: core.Pod, slice_port: int) -> int:
     """Translates the port number in an EndpointSlice back to the containerPort that the pod declares.
 
     The two differ if the node has mapped the container's port to a host port, which the slice then lists.
-    Unlike in Kubernetes, a container's status has `ports` with these mappings. A stream to the pod through
-    its node's daemon, as for port forwarding, must name the containerPort.
+    Unlike in Kubernetes, a container's status has `ports` with these mappings. Callers need the containerPort
+    to ask the pod's node to forward a connection to the pod.
     """
     statuses = (*pod.status.containerStatuses, *pod.status.initContainerStatuses)
     declared = {port.hostPort: port.containerPort for status in statuses for port in status.ports}

@@ -35,7 +35,7 @@ class DeviceClassStrategy(Strategy[resource.DeviceClass]):
 
         validate_selectors(errors, obj.spec.selectors, "spec.selectors")
         for index, config in enumerate(obj.spec.config):
-            # `deviceConfiguration` is an embedded struct in Go. JSON has its fields directly in the item.
+            # The error path omits `deviceConfiguration`, because that field is inlined in JSON and YAML.
             validate_configuration(errors, config.deviceConfiguration, f"spec.config[{index}]")
         if obj.spec.HasField("extendedResourceName"):
             # This records an error unless the value has the syntax of a label key.

@@ -5,8 +5,8 @@ attribute and hook of a strategy.
 
 A violation that is added to `errors.lenient` rejects only writes through the REST API. Writes through
 Orchestra's own gRPC API just get a warning, because version 0.4.0 accepted such objects, and existing
-programs must keep working. `errors.with_kubernetes_*` records the field path or reason that Kubernetes
-reports, where ours differs. FINISHED has the pod phases Succeeded and Failed.
+programs must keep working. `errors.with_kubernetes_path(ours, theirs)` makes REST clients get the field path
+that Kubernetes reports for a violation. FINISHED has the pod phases Succeeded and Failed.
 """
 
 from collections.abc import Iterable, Sequence
@@ -130,9 +130,9 @@ class PodStrategy(Strategy[core.Pod]):
             )
 
     def prepare_update(self, new: core.Pod, old: core.Pod, now_ns: int) -> None:
-        # Admission adds the annotation CONFINED to the pods of a namespace that enforces a Pod Security
-        # level, and `is_confined` checks for it. Such a pod must not reach its node's files or network, so an
-        # update cannot remove the annotation.
+        # Admission adds the annotation CONFINED if the pod's namespace enforces the Pod Security level
+        # baseline or restricted. It bars the pod from its node's files and network, so an update must not
+        # remove or change it.
         if is_confined(old):
             new.metadata.annotations[CONFINED] = old.metadata.annotations[CONFINED]
         if new.spec != old.spec:
@@ -161,8 +161,9 @@ class PodStrategy(Strategy[core.Pod]):
         grace = (
             options.gracePeriodSeconds
             if options.HasField("gracePeriodSeconds")
-            # This is terminationGracePeriodSeconds, but at least 1 for a pod that must never run twice, such
-            # as a StatefulSet's. With 0, its object would be removed before its node has stopped it.
+            # This is terminationGracePeriodSeconds, but at least 1 for a pod that the StatefulSet controller
+            # has marked with orchestra.dev/at-most-one. With 0, the object would be removed at once, and its
+            # replacement could start while the old pod still runs.
             else default_grace_seconds(obj)
         )
         # Kubernetes treats a negative grace period as one second.

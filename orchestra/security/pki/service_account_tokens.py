@@ -24,8 +24,8 @@ from orchestra.security.pki.keys import load_private
 if TYPE_CHECKING:
     from joserfc.jwk import ECKey, GuestProtocol
 
-# The tokens' issuer. It is also an audience of the cluster's API, and the only one that masters of the older
-# release 0.4.0 know. CLUSTER_TLS_NAME is a fixed DNS name that is in the TLS certificate of every API server.
+# The tokens' issuer, and also an audience of the cluster's API. Masters that still run Orchestra 0.4.0 know
+# no other audience. CLUSTER_TLS_NAME is a fixed DNS name that is in the TLS certificate of every API server.
 AUDIENCE: Final = f"https://{CLUSTER_TLS_NAME}"
 # The audiences of a token whose request names none. The first is kubeadm's default, which programs that were
 # written for Kubernetes expect.

@@ -172,8 +172,8 @@ class RecordReader:
             return True
         rest = bytes_after_head(data[offset:start])
         end = start if rest is None else start + rest
-        # The last byte of a complete record is _END_MARK, which is not zero. That of a complete head belongs
-        # to a checksum, and is rarely zero.
+        # Zeros from `end - 1` on show that the write stopped early: a complete record ends with _END_MARK,
+        # and a complete head ends with a checksum byte, which is rarely zero.
         if end > len(data) or self._is_zeroed(end - 1) or self._has_zeroed_sector(offset, end):
             return True
         return rest is None and self._has_lost_its_start(offset)
@@ -211,8 +211,8 @@ class RecordReader:
     def _was_synced(self, offset: int) -> bool:
         """Whether the invalid record at an offset was durable: a valid record of a later batch follows it."""
         invalid_index = self._next_index
-        # The offsets of later records are unknown, so search for candidates. In a later head, the upper four
-        # bytes of both `index` and `batch` equal those of the invalid record's index, or are one greater.
+        # The offsets of later records are unknown, so search for bytes that look like a head. Its `index` and
+        # `batch` are close to `invalid_index`, so their upper 32 bits equal its own or are one greater.
         high = b"|".join(re.escape(struct.pack("<I", (invalid_index >> 32) + step)) for step in (0, 1))
         candidate = re.compile(b"(?=.{8}[\x00-\xff].{4}(?:%b).{4}(?:%b))" % (high, high), re.DOTALL)
         for match in candidate.finditer(self._data.rstrip(b"\0"), offset + 1):

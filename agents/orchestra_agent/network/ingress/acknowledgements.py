@@ -29,9 +29,10 @@ class ProxyProgress:
         self._background_steps: set[asyncio.Task[None]] = set()
 
     def finish_in_background(self, last_step: Coroutine[Any, Any, None]) -> None:
-        """Runs a change's last step in the background. Acknowledgements wait for it, new changes do not.
+        """Runs a change's last step in the background, so that the next change can be applied meanwhile.
 
         That step waits until the proxy has no open request to the endpoints that the change has removed.
+        Acknowledgements are still delayed until it ends.
         """
         _start(last_step, self._background_steps)
 
@@ -45,8 +46,8 @@ class ProxyProgress:
     def task_until_applied(self, other: asyncio.Task[None] | None) -> asyncio.Task[None] | None:
         """Returns a task that ends once `other` has ended and the proxy has applied all changes so far.
 
-        `other` is other work that the acknowledgement has to wait for. The task waits at most 2 s for the
-        proxy. If there is no need to wait for the proxy, the result is `other`.
+        `other` is a task for which the same acknowledgement already has to wait, or None. The returned task
+        waits at most 2 s for the proxy. If there is no need to wait for the proxy, the result is `other`.
         """
         if (self._applied_changes == self.requested_changes and not self._background_steps) or self._is_slow:
             return other

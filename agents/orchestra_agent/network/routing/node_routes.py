@@ -73,8 +73,8 @@ class NodeRoutes:
         self._on_change = on_change
         # The result of the last sync.
         self.state = RoutingState()
-        # Several nodes may share a machine. This is true on the one whose nftables rules serve the machine's
-        # own connections to cluster IPs. It gets the preferred routes to the Service CIDRs.
+        # Several nodes may share a machine. On one of them this is true: its routes to the Service CIDRs get
+        # a lower metric, so its nftables rules handle connections from the machine's programs to cluster IPs.
         self._serves_host = False
         # Whether this agent has turned checksum offload off on the tunnel, for the sake of rootless nodes.
         self._is_offload_disabled = False
@@ -95,7 +95,7 @@ class NodeRoutes:
 
     @property
     def send_only_nodes(self) -> list[str]:
-        """The nodes that are not ready, and that send packets but seem to receive none."""
+        """The names of the NotReady nodes whose probes arrive here, but which do not answer this node's."""
         return self._checks.send_only_nodes() if self._checks is not None else []
 
     def probe_now(self) -> None:
@@ -137,8 +137,8 @@ class NodeRoutes:
         if netns.pod_network.tunnel_source is None:
             # The node has no address from which to send tunnelled packets.
             return []
-        # Nodes on this machine, which has their addresses assigned, need no routes. They are left out here,
-        # because inside the separate namespace their addresses cannot be told from those of other machines.
+        # A node whose address is assigned to this machine runs here, and needs no route. Filter such nodes
+        # out now, because the rootless network namespace does not show which addresses the machine has.
         return [node for node in nodes if not is_assigned(node.address)]
 
     @netns.in_pod_network
@@ -213,7 +213,8 @@ class NodeRoutes:
                 await self._pods.wait_for_starts()
 
     def _on_notification(self, message: bytes) -> None:
-        # A master on this machine may renew its virtual IP address twice a second, which changes no route.
+        # The masters may share a virtual IP address. The master that holds it assigns it to its device again
+        # twice a second, which changes no route.
         if rtnetlink.is_about_virtual_ip(message):
             return
         # Changes of neighbours matter only on this node's own devices. All other changes always matter.

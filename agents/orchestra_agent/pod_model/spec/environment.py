@@ -53,8 +53,8 @@ class NodeFacts:
     base: Mapping[str, str]
     # The pod's IP addresses. Empty if these facts are not about a particular pod.
     pod_addresses: tuple[str, ...] = ()
-    # The variables in `base` that come from the image, and that HOSTNAME and Orchestra's own variables must
-    # not override.
+    # The variables in `base` that win over the generated HOSTNAME, HOST, PORT and so on. For example, a
+    # Next.js image sets HOSTNAME=0.0.0.0 as the address to listen on.
     kept_image_variables: Mapping[str, str] = field(default_factory=dict)
     # The node's allocatable ephemeral storage.
     storage_bytes: int = 0
@@ -204,7 +204,7 @@ def environment_of(
         (name, value) for name, value in generated.items() if name not in node.kept_image_variables
     )
     if any(port.host_port != port.container_port for port in ports or ()):
-        # The node has chosen another port, so a PORT from the image must not win: nothing would reach it.
+        # Traffic goes to the port that the node has chosen, so override even a PORT that the image sets.
         variables.update(_port_variables(node, ports))
     for source in container.envFrom:
         variables.update(_env_from(source, sources.configs))

@@ -6,8 +6,9 @@ child, to keep the spawner (the process that starts containers) small.
 Source: the OCI runtime specification, "Seccomp"; seccomp_rule_add(3).
 """
 
-# A running spawner of an older version imports `compiled` from this path at its first use, so neither may be
-# moved or renamed. In that spawner, the import of `syscalls` below yields its older, already loaded module.
+# Do not move or rename this module or `compiled`. The spawner keeps running while Orchestra is upgraded on
+# disk, and imports this module only when it first needs it. So an old spawner may load this new file, which
+# must then work with the old `syscalls` module that the spawner has already imported.
 
 from __future__ import annotations
 

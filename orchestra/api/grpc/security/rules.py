@@ -100,9 +100,10 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "Pods": _usage_rule("pods"),
         "Stats": _named_rule(Attributes("get", "", "nodes", subresource="proxy"), "name"),
     },
-    # This service explains why an object is not in its desired state (Why) and how a URL is routed (WhyUrl),
-    # and reports the cluster's state and its last 24 hours. The handlers omit what the caller may not read.
-    # Those of CopyHistory and AddMarks, by which masters exchange that history, accept only masters.
+    # This service explains why an object is not in its desired state (Why) and how a URL is routed (WhyUrl).
+    # History returns the resource usage and events of the last 24 hours. The handlers omit what the caller
+    # may not read. CopyHistory copies that history from the leader, and AddMarks reports users' changes to
+    # the leader. The handlers of these two refuse every caller that is not a master.
     "insight.v1.Insight": dict.fromkeys(
         ("Overview", "Why", "WhyUrl", "History", "CopyHistory", "AddMarks"), any_user
     ),
@@ -119,7 +120,8 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "PromoteMember": _admin_rule("update", "members", "member"),
         "MoveLeader": _admin_rule("update", "members", "member"),
         "Snapshot": requires_orchestra_right("get", "snapshots"),
-        # Returns the root certificate of the cluster's CA for web sites with host names such as *.lan.
+        # Returns the root certificate of the CA with which the cluster issues HTTPS certificates for private
+        # host names, such as app.lan.
         "HomeRoot": any_user,
         # Returns the webhooks and APIServices that do not work.
         "CheckExtensions": lambda request: [
@@ -136,8 +138,8 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         # The Push calls deliver logs, exec streams and resource usage that a master has asked for. They must
         # present a random ID that was sent only to that node.
         **dict.fromkeys(("Session", "PushLog", "PushStream", "PushUsage"), requires_right(CONNECT_AGENT)),
-        # With these two, a node's container runtime reports that the agent has died and that the pods still
-        # run. Vouch returns at once, and Attend stays open while the pods run without an agent.
+        # A node's container runtime calls these to report that the agent has died but the pods still run.
+        # Vouch is a single report. Attend is a stream that stays open while the node waits for a new agent.
         **dict.fromkeys(("Vouch", "Attend"), _named_rule(CONNECT_AGENT, "node")),
         # Returns other nodes from which the layers of an image can be downloaded.
         "FindImage": requires_right(CONNECT_AGENT),
@@ -163,7 +165,8 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "Revoke": _admin_rule("delete", "credentials", "token", "user", "node", "master"),
         "Status": requires_orchestra_right("get", "security"),
         # Secure turns on authentication in a cluster that has none. RotateAuthority replaces the cluster's
-        # CA. RotateSecretKey replaces the key that encrypts Secrets. Encrypt has more kinds stored encrypted.
+        # CA. RotateSecretKey replaces the key that encrypts Secrets. Encrypt turns on encryption at rest for
+        # resources other than Secrets.
         **dict.fromkeys(
             ("Secure", "RotateAuthority", "RotateSecretKey", "Encrypt"), _admin_rule("update", "security")
         ),

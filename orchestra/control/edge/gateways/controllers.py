@@ -7,9 +7,9 @@ puts the rules into the route table, which is sent to the nodes' HTTP proxies. `
 the statuses. A route is an object of one of ROUTE_KINDS: an HTTPRoute or a GRPCRoute.
 
 A front is a port on which the proxies listen. Its name is "nodes/PORT" for a port on the nodes' own
-addresses, and "NAMESPACE/GATEWAY/PORT" for a port behind a Gateway's Service. A front Service is one that
-Orchestra creates to lead to the proxies, such as that of a Gateway. For each port of a Gateway, `TargetPorts`
-allocates the port on the nodes to which its Service forwards.
+addresses, and "NAMESPACE/GATEWAY/PORT" for a port behind a Gateway's Service. Orchestra creates a "front
+Service" for each Gateway, and one for all Ingresses. Its endpoints are the nodes' proxies. For each port of a
+Gateway, `TargetPorts` allocates the port on the nodes to which its Service forwards.
 
 A fact is something that a plan has looked up, such as another object, or (POOL_FACT) whether the cluster has
 a pool of load-balancer addresses. When a fact changes, the plans that depend on it are computed again. `Edge`
@@ -165,7 +165,7 @@ class _PlannerLoop:
                 elif ref.kind in ROUTE_KINDS:
                     await self._compile_patterns(ref)
                 self._planner.plan(ref, self._parsed(ref))
-            except Exception as error:  # noqa: BLE001 - a definition without its schema admits any object
+            except Exception as error:  # noqa: BLE001 - the object may be malformed if its CRD has no schema
                 log.error("an object cannot be planned, and is not served", error, object=str(ref))
                 self._planner.plan(ref, None)
             await asyncio.sleep(0)
@@ -192,8 +192,8 @@ class _PlannerLoop:
             return None
         obj = cache.get(ref.namespace, ref.name)
         if obj is None and ref == DEFAULT_CLASS_REF:
-            # Orchestra's own class is about to be created again, and its Gateways keep their addresses
-            # meanwhile.
+            # The status writer recreates Orchestra's own GatewayClass if it is deleted. Plan as if it still
+            # existed, so that its Gateways keep their addresses.
             obj = default_gateway_class(cache.kind)
         return None if obj is None else ParsedResource.parse(ref, obj)
 
@@ -237,9 +237,9 @@ class _PlannerLoop:
             self._queue.add(ref)
 
     def _front_status_changed(self, fronts: Collection[str] | None) -> None:
-        """Queues the Gateways whose fronts may now be served by different nodes.
+        """Queues status updates for Gateways when the set of nodes that listen on `fronts` may have changed.
 
-        A front "nodes/PORT" may concern all Gateways. None stands for all fronts.
+        All Gateways are queued if `fronts` is None (all fronts), or has a front of the form "nodes/PORT".
         """
         if fronts is None or any(front.count("/") != 2 for front in fronts):
             self._queue_gateways()
@@ -252,9 +252,10 @@ class _PlannerLoop:
             self._queue.add(ref)
 
     def _rejections_changed(self, name: str) -> None:
-        """Queues the objects whose status shows why a route or a certificate is not served.
+        """Queues status updates after a route or a TLS Secret was rejected, or its rejection has changed.
 
-        That reason has changed for `name`. It is a conflict with another route, or a refusal by a proxy.
+        `name` identifies that route or Secret. A proxy can reject either, and a route is also rejected if it
+        conflicts with another route.
         """
         words = name.split("/")
         if len(words) == 2:

@@ -30,8 +30,8 @@ _TOKEN: Final = re.compile(
 )
 # A negative number literal. An unsigned literal cannot have a sign.
 _NEGATIVE_NUMBER: Final = re.compile(r"-\s*+\.?\d\w*+(?<![uU])")
-# The precedence level of each operator, from the lowest. Those of level 0 form no left-associative chains
-# that cel-cpp counts. Chains of `?:` are tracked separately.
+# The precedence level of each operator, from the lowest. An operator of level 0 only ends the chains of the
+# higher levels, and is not counted as a link. `_Brackets.branches` tracks chains of `?:` separately.
 _LEVELS: Final = {
     operator: level
     for level, operators in enumerate((", ? : && ||", "< <= > >= == != in", "+ -", "* / %", "."))
@@ -96,8 +96,8 @@ def find_pieces(text: str) -> Iterator[Span]:
             yield from inner.add_operator(token, offset)
         elif token != "?":
             # A `?` that follows no operand belongs to the syntax of optionals, as in `a.?b`, and is skipped.
-            # A minus sign before a number is part of the literal. Any other unary operator applies to a whole
-            # chain of member accesses, which therefore starts after it.
+            # A minus sign before a number is part of the literal. Other unary operators bind less tightly
+            # than `.`: `!a.b` means `!(a.b)`, so the chain of `.` starts at `a`, not at `!`.
             is_unary = token == "!" or (token == "-" and not _NEGATIVE_NUMBER.match(text, offset))
             inner.add_operand(offset, _MEMBER_LEVEL - 1 if is_unary else _MEMBER_LEVEL)
             if token in ("(", "[", "{"):

@@ -78,7 +78,8 @@ class BrowserSessions:
             expired = [each for each in sessions if each.expires_seconds <= now][:_EXPIRED_MAX]
             own = [each for each in sessions if each.name == user.name and each.expires_seconds > now]
             own.sort(key=lambda each: (each.session.has_begun, each.created_seconds), reverse=True)
-            # This adds `new` and removes the listed sessions, after checking the limit on all credentials.
+            # This adds `new` and removes the listed sessions. It raises if the cluster has too many
+            # credentials.
             return CredentialManager(cache).plan_addition(new, [*expired, *own[SESSIONS_MAX - 1 :]])
 
         await cache.change_credentials(plan)
@@ -92,8 +93,9 @@ class BrowserSessions:
         user = caller.user
         # `caller.credential` is the ID of the credential with which the caller has authenticated.
         own = self._cache.by_id.get(caller.credential)
-        # Two callers need no credential, unless they are impersonated (`actor` is the authenticated user):
-        # anyone in a cluster without access control, and a local user of the master's machine.
+        # Two kinds of caller have no credential that could expire: UNSECURED, which is every caller in a
+        # cluster without access control, and a Unix user on the master's own machine. `caller.actor` is the
+        # authenticated user, which differs from `user` during impersonation.
         if user == caller.actor and (user == UNSECURED or (not own and user.name.startswith(LOCAL_PREFIX))):
             return _NEVER
         if own is None or own.type != Credential.USER or own.HasField("session"):

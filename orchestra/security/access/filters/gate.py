@@ -3,7 +3,7 @@
 A master is a control plane server. `guard.py` takes each call through the checks, and uses the Gate to
 authenticate the caller, count the request, authorize it and audit it. A `Context` is that of a gRPC call. A
 right is one permission, expressed as `Attributes`. A superuser is a user who has every right. A stored
-credential is one that has a record in the cluster's store, which a ServiceAccount token has not.
+credential is one with a record in the cluster's store. ServiceAccount tokens have no such record.
 
 The Gate also checks all open streams again whenever a credential or a right may have been removed. Each such
 change increments `Gate.epoch`, which invalidates the callers that are cached on connections.

@@ -28,8 +28,8 @@ from orchestra_agent.network.ingress.haproxy.escaping import (
     quote_for_message,
 )
 
-# HAProxy's maps confuse keys whose common beginning is longer than 2,047 bytes. Besides the path, a key also
-# names the host and the port on which the proxy has received the request.
+# Routes are looked up in HAProxy maps, which cannot tell two keys apart if they share a prefix of more than
+# 2,047 bytes. A key consists of the listening port, the host and the path, so the path's limit is lower.
 _PATH_BYTES_MAX: Final = 1750
 # The bytes that stay percent-encoded in a normalized path.
 _KEPT_ENCODED: Final = re.compile(rb"[\x00-\x20#%?\x7f]")
@@ -46,8 +46,8 @@ def _regsub(pattern: str, replacement: str, flags: str = "") -> str:
 
 # A sample expression for the request's path with each run of slashes merged.
 _MERGED_PATH: Final = "path," + _regsub(f"{_SLASH}++", "/", "g")
-# A sample expression for the normalized path. The escape of a byte in _KEPT_ENCODED has its "%" encoded again
-# ("%20" becomes "%2520"), so that `url_dec` restores the escape. The last step puts "%3f" in upper case.
+# A sample expression for the normalized path. To keep the bytes of _KEPT_ENCODED encoded, it first turns, for
+# example, "%20" into "%2520", which `url_dec` decodes to "%20". The last step puts "%3f" in upper case.
 _NORMALIZED_PATH: Final = ",".join(
     (_MERGED_PATH, _regsub("%(?=[01].|2[035]|[37]f)", "%25", "gi"), "url_dec", _regsub("%3f", "%3F", "g"))
 )
@@ -124,7 +124,8 @@ def path_rewrite_rules(change: routes.PathChange, match: routes.Match) -> list[s
 def _template_rules(template: str, pattern: str) -> list[str]:
     """Returns the rules that replace the path by a template, in which $1 to $9 are the pattern's groups.
 
-    The groups keep the client's encoding, unless the pattern matches only the decoded path.
+    If the pattern matches the path while it is still percent-encoded, the groups are taken from that form.
+    Otherwise they are taken from the decoded path, and the new path is percent-encoded again.
     """
     # This is the pattern anchored at both ends, with a limit on backtracking.
     whole = anchored_pattern(pattern)

@@ -6,13 +6,13 @@ spawner, which is the node's container runtime. A container that needs something
 forked in the ordinary way.
 
 There are two kinds. The program of a container that runs from an image is PID 1 of its namespace. A container
-that runs on the node's own files instead has a pause process as PID 1. One process of each kind that the node
-uses is kept ready, or a batch while many pods start.
+without an image runs a program that is installed on the node, and has a pause process as PID 1. One process
+of each kind that the node uses is kept ready, or a batch while many pods start.
 
 `NodeRootfs` has the parts that the root file systems of all containers share, and `PodRootfs` those of one
 pod, such as its /etc/hosts. `child.begin` takes the first half of a start. `child.run` takes the rest and
-executes the container's program, or writes the failure to `status_fd`. `take_page_faults` triggers the
-copy-on-write faults that follow a fork at once, so that they do not delay a start later.
+executes the container's program, or writes the failure to `status_fd`. After a fork, `take_page_faults` makes
+the kernel copy the copy-on-write pages in advance, so that page faults do not delay a start later.
 """
 
 from __future__ import annotations
@@ -86,8 +86,8 @@ class PreforkedProcesses:
     ) -> None:
         """Forks the processes for several containers that are about to start. Raises: OSError.
 
-        After each fork the spawner takes a page fault for every page that it writes to, which costs more than
-        the fork. Forks in a row share that cost.
+        After a fork, the spawner's first write to each page causes a copy-on-write fault. These faults cost
+        more than the fork. With several forks in a row, most of them occur only once, after the last fork.
         """
         for each in self._by_kind[for_image][:count]:
             each.fork(pid_namespaces, node)
@@ -127,7 +127,7 @@ class PreforkedProcess:
         """Forks the process, if the slot is empty. See `PreforkedProcesses.fork`. Raises: OSError."""
         if self.pid:
             return
-        # This lets the new process see the mounts of pods that are created after the fork.
+        # Turn on mount propagation (MS_SHARED), so that the child sees pods' mounts that are made later.
         node.share()
         if not self._for_image:
             # This updates `node.host_mounts`.
@@ -136,7 +136,7 @@ class PreforkedProcess:
         self._socket, child_socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._socket.setblocking(False)
         try:
-            # For an image, -1 makes `entered` create a PID namespace, in which the child is PID 1.
+            # -1 in place of a namespace's descriptor makes the fork below create a new PID namespace.
             self.pause_pid, namespace = (0, -1) if self._for_image else pid_namespaces.new()
             try:
                 with pid_namespaces.entered(namespace):
@@ -165,11 +165,11 @@ class PreforkedProcess:
     ) -> tuple[int, int]:
         """Makes the process call `child.run`. Returns its pid and that of its pause process.
 
-        `tags` are numbers that are stored in a resource limit of these two processes, so that they and their
-        descendants can be found without cgroups (see `process_tags`). `namespaces` has (descriptor,
-        CLONE_NEW* flag) for each namespace to join. `tmpfs` lists the pod's volumes in memory, which are
-        passed as descriptors, because they were mounted after the process left the spawner's mount namespace.
-        The process waits for `join_groups` before it joins its cgroups.
+        `tags` has an ID for the container and one for its pause process. Each is stored in the process's
+        unused limit RLIMIT_LOCKS, which children inherit, so that they can be found without cgroups.
+        `namespaces` has (descriptor, CLONE_NEW* flag) for each namespace to join. `tmpfs` lists the pod's
+        volumes in memory, which are passed as descriptors, because they were mounted after the process left
+        the spawner's mount namespace. The process waits for `join_groups` before it joins its cgroups.
 
         Raises: OSError if the slot is empty, or the process is unsuitable for the request.
         """
@@ -275,7 +275,7 @@ def _wait_and_run(spawner: socket.socket, node: NodeRootfs, *, for_image: bool, 
                 namespaces=list(zip(namespaces, kinds, strict=True)),
                 node=node,
                 pod=PodRootfs.restored(pod),
-                # The process joins no mount namespace of a running container, unlike an executed command.
+                # -1 means none to join. Only an exec into a running container joins a mount namespace.
                 mount_namespace=-1,
                 stdio=(stdin, stdout, stderr),
                 status_fd=status_fd,

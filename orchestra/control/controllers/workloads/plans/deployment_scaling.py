@@ -235,8 +235,8 @@ def _proportion(deployment: apps.Deployment, draft: ReplicaSetDraft, to_add: int
     if draft.size == 0 or remaining == 0:
         return 0
     share = _fraction(deployment, draft)
-    # An adopted ReplicaSet may have another Deployment's annotations. It must not grow while the total
-    # shrinks.
+    # `share` can have the wrong sign, for example if the ReplicaSet was adopted and its MAX_REPLICAS is that
+    # of its previous Deployment. No ReplicaSet may grow while the total shrinks, or the reverse.
     return max(0, min(share, remaining)) if to_add > 0 else min(0, max(share, remaining))
 
 

@@ -36,9 +36,9 @@ class DefaultTolerations(Plugin["core.Pod"]):
     operations = (CREATE, UPDATE)
 
     async def mutate(self, request: "Request[core.Pod]") -> None:
-        # If the pod's author wrote a toleration that equals the default for unreachable nodes, this also
-        # marks the pod with the annotation orchestra.dev/own-toleration. The node lifecycle controller
-        # ignores that toleration on an unmarked pod.
+        # Unlike Kubernetes, Orchestra's eviction ignores the default toleration for unreachable nodes. If the
+        # pod's author wrote an identical toleration, it must be honored, so this call then also sets the
+        # annotation orchestra.dev/own-toleration.
         default_tolerations.add_defaults(request.obj, request.old)
 
     async def mutate_again(self, request: "Request[core.Pod]") -> None:
