@@ -35,11 +35,11 @@ _NOT_READY: Final = "it has no contact with a majority of masters"
 
 @contextlib.contextmanager
 def marked_as_relay() -> Iterator[None]:
-    """Marks this process as a relay during the block, so that its connections get no implicit trust.
+    """Makes the masters require credentials on this process's connections, during the block.
 
-    A master lets local processes of its own system user in without credentials. Any local user can connect
-    through a relay, so the master denies that trust to processes whose soft RLIMIT_LOCKS is 0. That limit can
-    serve as a mark because Linux ignores it.
+    A master normally requires none from a local process of its own Unix user. But any local user can connect
+    through a relay. So the relay sets its soft RLIMIT_LOCKS to 0, which the master reads from /proc as a sign
+    not to trust the process. The limit has no other effect, because Linux does not enforce it.
     """
     if not IS_LINUX:
         yield

@@ -71,9 +71,11 @@ class ImageStoreLayout:
     def adopt_id_maps(self, maps: str) -> bool:
         """Records the agent's uid and gid maps, and discards all images that were unpacked with other maps.
 
-        The files of such images would have the wrong owners. A store from release 0.4.0 is left as it is,
-        because the agent then keeps running without subordinate ids, as that release did. `maps` is "" for an
-        agent without a user namespace. Returns whether anything was discarded. Raises: OSError.
+        The files of such images would have the wrong owners. `maps` is "" for an agent without a user
+        namespace. Returns whether anything was discarded. Raises: OSError.
+
+        A store from release 0.4.0 is left as it is. All its files have one owner, and an agent that finds
+        such a store does not map the further ids from /etc/subuid and /etc/subgid, so that owner stays valid.
         """
         file = self.root / _ID_MAPS_FILE
         if self.has_images_without_id_maps or (file.is_file() and file.read_text(errors="replace") == maps):

@@ -52,8 +52,7 @@ class DaemonConfiguration(Generic[T]):
         # `origins` says for each flag that is set where its value came from. `annotating_errors` adds that to
         # an error that mentions the flag.
         with merged.annotating_errors():
-            # A copy, because the conversion may fill in further options from a join token (the token with
-            # which a machine joins a cluster).
+            # A copy, because `settings_of` may modify the options, for example to fill in defaults.
             return self._settings_of(copy.copy(merged.options), set(merged.origins))
 
     async def reload(self) -> None:

@@ -100,8 +100,8 @@ def load(
     by_name: the caller needs only kinds, namespaces and names, so errors in other fields are not reported.
     validate: the value of --validate.
     partial: a manifest may lack required fields, as for a server-side apply.
-    custom: accept custom objects. They are plain dictionaries in `objects`, until the caller replaces them
-        by calling `custom.resolve_custom_objects`.
+    custom: accept instances of custom resources. Their kinds are not known here, so the result's `objects`
+        has them as plain dictionaries. The caller has to convert those with `resolve_custom_objects`.
     Raises: Reported, with the errors so far, for a file that could not be parsed to its end.
     """
     loaded = LoadedManifests([], [], [], is_strict=validate not in _LENIENT, by_name=by_name)

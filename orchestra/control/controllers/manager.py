@@ -120,7 +120,8 @@ class ControllerGroup:
             informers, WorkQueue(retry_limit_ms=1000, rng=objects.rng)
         )
         self.service_use = ServiceUse(self.scale_to_zero_index)
-        # A controller that is given this function reconciles each key less often while many pods change.
+        # Returns the minimum time between two reconciles of one object. It is 0 unless very many pods are
+        # changing, as in a large rollout.
         burst_cooldown_ns = context.bursts.cooldown_ns
         self.controllers: tuple[AnyController, ...] = (
             # A lost node (one whose agent has disconnected) needs two consecutive writes, for its condition
@@ -128,7 +129,7 @@ class ControllerGroup:
             Controller("node-lifecycle", self.nodes, 4 * workers),
             # `evictions` is the reconciler that deletes the pods of tainted nodes.
             Controller("taint-eviction", self.nodes.evictions, workers),
-            # `cut_off` has the lost nodes whose pods must leave all EndpointSlices.
+            # When many nodes are lost at once, `cut_off` lists them. Their pods then count as not serving.
             Controller(
                 "endpointslice",
                 EndpointSlicesReconciler(context, self.scale_to_zero_index, self.nodes.cut_off),

@@ -43,9 +43,9 @@ PARTS: Final[Mapping[str, tuple[str, ...]]] = {
 class EdgeLoader:
     """Starts the parts on demand.
 
-    `feed` sends the route table to the agents. An agent stops serving the routes that its copy lacks, so a
-    new leader marks the feed as incomplete until each part that it has to start has caught up. Meanwhile, the
-    feed sends no routes, and tells the agents to keep those that they have.
+    `feed` sends the route table to the agents, which serve exactly the routes in it. A new leader's table
+    starts empty, and sending it too early would remove working routes. So `feed.completed` stays unset until
+    the parts have added all existing routes. Until then, the feed tells the agents to keep their routes.
     """
 
     def __init__(self, context: ControllerContext, feed: RouteFeed) -> None:
@@ -87,7 +87,7 @@ class EdgeLoader:
             while unstarted:
                 await self._changed.wait()
                 await self._start_needed_parts(unstarted, tasks)
-            # All tasks here are restarted after a crash, so this waits until `run` is cancelled.
+            # This waits until `run` is cancelled. No task counts as failed, since each is restarted.
             await tasks.wait_for_failure()
 
     async def _catch_up(self) -> None:

@@ -21,8 +21,8 @@ from orchestra.objects.validation.metadata import validate_metadata
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import meta
 
-# The prefixes of annotations that grant rights or control node agents. The right to write a subresource does
-# not extend to these annotations.
+# The prefixes of annotations that grant rights or control node agents. A write of a subresource, such as
+# `status`, cannot change them, because its caller may lack the permission to update the object itself.
 _PROTECTED_PREFIXES: Final = (
     "orchestra.dev/",
     "kubernetes.io/config.",

@@ -79,7 +79,7 @@ class Validator:
         self.faults: list[SchemaFault] = []
         # Two kinds of errors are kept apart, because `check` must not drop them for unchanged values:
         # duplicate items in lists of the types set and map, and errors in the apiVersion, kind or metadata of
-        # embedded resources. The caller drops all duplicates if the old object has any.
+        # embedded resources. (The caller ignores `duplicates` if the old object already had duplicate items.)
         self.duplicates: list[SchemaFault] = []
         self.embedded_errors: list[Violation] = []
         self._comparison = comparison
@@ -146,6 +146,7 @@ class Validator:
         properties = node.properties
         map_values = node.map_values
         self._spend(len(value))
+        # Only `additionalProperties: false` gives False. Without that keyword, the attribute is None.
         if node.allows_additional is False:
             for key in value:
                 self._add(
@@ -163,8 +164,7 @@ class Validator:
                     and kind in child.python_types
                 ):
                     continue
-                # The top-level apiVersion and kind are never ratcheted, because the client can always fix
-                # them.
+                # Faults in the top-level apiVersion and kind are reported even if the value is unchanged.
                 is_new = old is ABSENT or (link is None and key in ("apiVersion", "kind"))
                 child_link = (link, key if child is not map_values else _DottedMapKey(key))
                 self.check(child, item, child_link, ABSENT if is_new else old_field(old, key))

@@ -26,8 +26,9 @@ class PullSource(NamedTuple):
     reference: Reference
     # The name of the repository at this registry or mirror.
     repository: str
-    # The alternative URLs, each with its TLS settings and the login: one for each master, HTTPS and then HTTP
-    # for a registry on a loopback address, and otherwise only one.
+    # The URLs at which to try this source, each with its TLS settings and the login. The masters' registry
+    # has one URL for each master. A registry on a loopback address has two, HTTPS and then HTTP. Any other
+    # has one.
     endpoints: Sequence[RegistryEndpoint]
     # The digest (hash of the content) of the pod's pull secret that has the login; "" for the node's own
     # login, or without a login. The node stores it with the pulled image, to remember which pull secrets give

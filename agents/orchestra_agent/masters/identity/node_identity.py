@@ -55,8 +55,8 @@ class NodeIdentity:
     """The node's credentials, with which it joins a cluster and dials the masters.
 
     A node that has joined never falls back to plain text, because a fake master could then run programs on
-    the node. The exception is a new cluster on this machine that runs as the same Unix user, and replaces an
-    earlier cluster.
+    the node. There is one exception: if the node's cluster on this machine is replaced by an open cluster,
+    the node accepts the new master, provided that it runs as root or as the same Unix user as the agent.
     """
 
     def __init__(self, settings: AgentSettings) -> None:
@@ -64,15 +64,15 @@ class NodeIdentity:
         self.files = IdentityFiles(settings.data_dir)
         # None until the node has joined, and in an open cluster.
         self.tls: Tls | None = None
-        # What is stored about the last join: the node's `name`, `joined_by` (see below), the `version` of the
-        # stored authorities, and the addresses of the `masters`.
+        # What is stored about the last join: the node's `name`, `joined_by` (its `_joined_by` at that time),
+        # the `version` of the stored authorities, and the addresses of the `masters`.
         self.state = JoinState()
         # The stub for the Identity service on the session's connection, if that has TLS. The agent also
         # requests its pods' ServiceAccount tokens through it.
         self.calls: IdentityAsyncStub | None = None
         self._settings = settings
-        # What `JoinState.joined_by` would be if the node joined with the current settings: the public id of
-        # the join token, or else the configured masters. A different value asks the node to join again.
+        # Identifies the configured way to join: the public id of the join token, or else the masters'
+        # addresses. If a token's id differs from `state.joined_by`, the user has given the node a new token.
         self._joined_by = token_id(settings.join.token) if settings.join else ",".join(settings.masters)
         # By master address: the open channel, and whether it uses TLS.
         self._channels: dict[str, tuple[Channel, bool]] = {}
@@ -135,8 +135,8 @@ class NodeIdentity:
             await _check_listening(master)
             await self._join(master)
         has_tls = self.tls is not None
-        # Damaged credentials were moved to a folder with SUFFIX. They show that the node has joined before,
-        # so it must not fall back to plain text.
+        # `_load` renames a folder with damaged credentials by adding SUFFIX. Such a folder shows that the
+        # node has joined before, so it must not fall back to plain text.
         if not has_tls and not self._joins_locally and self.files.folder.with_suffix(SUFFIX).exists():
             raise ConnectionRefusedError(
                 f"this node's key is damaged: run `orchestra revoke node/{self._settings.name}` on a "
@@ -293,13 +293,13 @@ class NodeIdentity:
             async for _ in calls.Renew(pb.RenewRequest()):
                 self._must_join = self.tls is None
                 await self._join(master)
-                # Reconnect, now with TLS, after telling the master to wait for the new stream.
+                # Makes the session close its stream and connect to the same master again, now with TLS.
                 session.replace_stream()
             return
         self.calls = calls
         while True:
-            # Renew the tokens first, because the next call tells the masters that this node no longer needs
-            # the previous authority.
+            # A Renew call confirms that this node has switched to the current authorities. So first replace
+            # the pods' tokens, which may still be signed with the key of a previous authority.
             await renew_tokens()
             async for issued in calls.Renew(pb.RenewRequest(version=self.state.version)):
                 if not issued.certificate:

@@ -44,8 +44,8 @@ def exceeded_limit_message(
     for name, limit in volume_limits(pod).items():
         if 0 < limit < volumes.get(name, 0):
             return f'Usage of EmptyDir volume "{name}" exceeds the limit "{quantity_of_bytes(limit)}". '
-    # `pod_limits` totals the containers' limits, and omits a resource that one of them may use without limit.
-    # Both it and `amounts_of` return numbers by resource name, which for storage are bytes.
+    # The pod as a whole has no limit if one of its containers has none. `pod_limits` then omits the resource.
+    # Both `pod_limits` and `amounts_of` return storage in bytes.
     limit = pod_limits(pod.spec).get(STORAGE, 0)
     if 0 < limit < total:
         quantity = quantity_of_bytes(limit)

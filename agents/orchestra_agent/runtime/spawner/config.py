@@ -36,13 +36,15 @@ class SpawnerDecisions(TypedDict):
     cgroup_namespace_fd: int
     # Whether the image and the volumes are mounted with nodev, because no cgroup restricts devices.
     no_devices_in_volumes: bool
-    # The spawner's /proc/PID, if the container has a `mountPropagation` on one of the pod's own volumes.
-    # Otherwise "". Through it, the child opens a Bidirectional volume in the spawner's mount namespace.
+    # The spawner's /proc/PID, through which the child reaches the spawner's mount namespace. The child opens
+    # volumes with `mountPropagation: Bidirectional` there, so that mounts in them reach the pod's other
+    # containers. It is "" if none of the container's volumes, apart from hostPaths, has mount propagation.
     spawner_proc: str
     # Whether the child creates its terminal itself, in the container's /dev/pts.
     own_terminal: bool
-    # If the child only builds the root file system for another process, the socket through which it passes
-    # on its mount namespace (see `user_namespace_start`). Otherwise -1.
+    # With `hostUsers: false`, a container's PID 1 lacks the privileges to build its root file system, so a
+    # second child builds it. In that child, this is the socket through which it sends the finished mount
+    # namespace to PID 1. Otherwise -1.
     hand_over_fd: int
 
 

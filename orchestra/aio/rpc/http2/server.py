@@ -119,7 +119,8 @@ class Http2Server:
 
     async def listen_on(self, bound: socket.socket) -> None:
         """Accepts connections on an additional bound TCP socket, which the server closes when it stops."""
-        # `accept_at` also accepts the other connections that wait at this socket.
+        # uvloop accepts only one connection in each event loop iteration, which is too slow on a busy server.
+        # So whenever it accepts one, `accept_at` accepts further ones from the socket's backlog.
         accept = partial(self._acceptor.accept_at, bound)
         self._servers.append(
             await asyncio.get_running_loop().create_server(accept, sock=bound, backlog=_BACKLOG)
@@ -152,9 +153,9 @@ class Http2Server:
     async def stop(self, grace_seconds: float) -> None:
         """Refuses new calls, and ends the calls that still run after `grace_seconds`."""
         try:
-            # asyncio leaks an accepted connection if its server closes before the next event loop iteration.
-            # A task that a timer wakes runs after that iteration's callbacks, and before anything else is
-            # accepted.
+            # asyncio sets up an accepted connection in the next event loop iteration, and leaks it if the
+            # server has closed by then. So wait for that iteration. The delay is above 0 because a task that
+            # a timer wakes resumes before the loop accepts further connections.
             await asyncio.sleep(0.001)
         finally:
             for server in self._servers:

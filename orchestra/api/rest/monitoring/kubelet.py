@@ -25,9 +25,12 @@ from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.store.objects import ObjectStore
 
 _KUBELET_PORT: Final = "10250"
-# For each page, the level of detail that the agent is asked for. HEALTH only checks that the agent is
-# connected, and EXPOSITION gets the agent's own metrics as finished text in Prometheus' format. TOTALS has
-# the counters of CPU time and memory, COUNTERS has all counters, and SUMMARY adds the current CPU usage.
+# For each page, what the agent is asked for:
+# - HEALTH: nothing. An answer shows that the agent is connected.
+# - EXPOSITION: the agent's own metrics, as text in Prometheus' format.
+# - TOTALS: only the CPU time and memory in use.
+# - COUNTERS: all usage measurements, including the slow ones of disk space.
+# - SUMMARY: the same as COUNTERS, and the current rate of CPU usage.
 _DETAIL_BY_PAGE: Final = {
     "healthz": metrics.HEALTH,
     "metrics": metrics.EXPOSITION,

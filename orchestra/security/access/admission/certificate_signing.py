@@ -88,8 +88,8 @@ class MasterAuthority:
     """The cluster's certificate authority and token signer. It implements the controllers' `Authority`.
 
     `cache` has the stored credentials, which are the records of who may authenticate. `cache.keys.trust`
-    lists the cluster's CAs, oldest first. `cache.keys.keyring` has the private keys: for each CA its own,
-    and one that signs tokens, both under the CA's id.
+    lists the cluster's CAs, oldest first. `cache.keys.keyring` has two private keys under each CA's id: one
+    signs certificates, and the other signs ServiceAccount tokens.
     """
 
     def __init__(self, cache: CredentialCache) -> None:

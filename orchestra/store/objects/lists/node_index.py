@@ -75,8 +75,8 @@ class NodeIndex:
             return None
         known = self._revision
         start, end = self._range
-        # This read yields the current revision. Only while there is no index does it also count the pods:
-        # with an empty end, it reads just the single key `start`.
+        # This read gets the store's current revision. Before the index is built, it also counts all pods.
+        # Afterwards the count is not needed, so an empty range end limits the read to the one key `start`.
         found = await self._store.range(Range(start, b"" if known else end, count_only=True))
         if found.count > INLINE_BUILD_PODS_MAX:
             self._building = self._building or asyncio.create_task(
@@ -121,8 +121,8 @@ class NodeIndex:
                     return False
                 self._partial_revision = max(self._partial_revision, batch.revision)
                 for event in batch.events:
-                    # Lets other tasks run if this one has had its share of the event loop's time. Work for
-                    # which an API call is waiting (`for_response`) has a separate share.
+                    # Lets other tasks run once this event loop iteration's time budget is spent.
+                    # `for_response` selects the budget for API responses instead of that for background work.
                     await yield_if_due(for_response=True)
                     if event.type is EventType.DELETE:
                         self._remove(event.kv.key)

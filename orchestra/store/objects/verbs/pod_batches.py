@@ -40,7 +40,8 @@ class _Prototype:
     volume: bytes
     # The pod's creationTimestamp. The prototype is valid only during this second.
     seconds: int
-    # The transaction's comparisons, by the store key (or key prefix) that admission has looked up.
+    # The conditions under which a copy may be committed, such as "this key is still at revision 7". They are
+    # grouped by the store key (or key prefix) that admission has read.
     preconditions: dict[bytes, Sequence[Compare]]
 
 
@@ -110,8 +111,8 @@ class PodSeries:
 
     def _save_prototype(self, request: CreateWrite[core.Pod]) -> None:
         """Makes an admitted pod the prototype, unless its copies could differ from fully admitted pods."""
-        # `is_reviewed` means that webhooks or admission policies have run. `reservations` has the other store
-        # keys that admission has added to this pod's transaction. A copy would be committed without them.
+        # `is_reviewed` means that webhooks or admission policies have run. `reservations` is what admission
+        # has allocated for this one pod, to be written in the same transaction. A copy would lack both.
         if request.is_reviewed or request.reservations is not NO_RESERVATIONS or self._template.metadata.name:
             return
         metadata = request.obj.metadata

@@ -28,8 +28,8 @@ from orchestra.store.replication.storage.io_thread import IoThread
 
 log = get_logger("cluster.snapshots")
 
-# Between two snapshots, the log may grow to twice the size of a snapshot, up to this size. Beyond it, the log
-# may only grow to the size of one snapshot, because a starting member holds both in memory.
+# A snapshot is due when the log has grown by twice the size of the last snapshot. That threshold is capped at
+# this value, because a starting member holds both in memory, but it is never less than one snapshot's size.
 _LARGE_LOG_BYTES = 256 * 1024 * 1024
 # The number of entries triggers a snapshot only when there is at least one new entry for this many bytes of
 # the last snapshot. That limits the cost of snapshots per entry, however small the entries are.
@@ -127,8 +127,10 @@ class SnapshotTaker:
         """Replaces every log file and snapshot, so that none holds old values that the store has dropped.
 
         The store drops the old values of keys in a compaction, as etcd does. The control plane then uses this
-        to get rid of Secrets that were stored unencrypted. `write` has to commit any one entry, because each
-        new snapshot needs an index of its own. While the disk is full, this retries and does not return.
+        to get rid of Secrets that were stored unencrypted. While the disk is full, this keeps retrying.
+
+        `write` has to make a dummy write to the store. It is called before each snapshot, because a snapshot
+        can only be taken if the log has grown since the previous one.
         """
         # Later entries go into a new log file, so that the current one can be removed.
         await self._log_io.run(self._directory.journal.end_segment)
@@ -287,10 +289,11 @@ class LogTrimmer:
         `lowest_match` is the index of the last entry that all followers have. It is None in a cluster of one
         member, which keeps no applied entries.
 
-        `catch_up_state` returns the same index for the healthy followers only, and the size of a snapshot.
-        A follower is healthy if the leader has recently heard from it, and its disk accepts writes. For these
-        followers the log is kept up to that size. Otherwise the writes during the transfer of a large
-        snapshot would make another snapshot necessary, again and again.
+        `catch_up_state` returns the last index that all healthy followers have, and the size of a snapshot in
+        bytes. A follower is healthy if the leader has recently heard from it, and its disk accepts writes.
+        Entries that such a follower lacks are kept even beyond `_kept_bytes_max`, until they are as large as
+        a snapshot. Otherwise the entries written during the transfer of a large snapshot could be dropped
+        before the follower gets them, and it would need one snapshot after another.
         """
         trim_index = 0
         for _ in range(min(len(self._step_ends), _STEPS_AT_ONCE)):

@@ -29,7 +29,10 @@ _GROWTH_MIN = 4 << 20
 
 
 def _sum_fields(text: str, *names: str) -> int:
-    """Returns the sum, in bytes, of these fields in lines such as `Name: 12 kB`, except in the first line."""
+    """Returns the sum, in bytes, of the named fields of a /proc file with lines such as `Name: 12 kB`.
+
+    The search is for a newline and the name, so a field on the file's first line would not be found.
+    """
     kibibytes = 0
     for name in names:
         rest = text.partition(f"\n{name}:")[2]
@@ -74,7 +77,8 @@ def used_by(members: Iterable[list[int]], limit: int, volumes: Sequence[str] = (
     files = sum(map(_volume_bytes, volumes))
     for measure in (_usage_by_rss, _usage_by_pss):
         sizes = [measure(pid) for pid in pids]
-        # The shared memory of processes may be those files, which must not count twice.
+        # A tmpfs file that a process has mapped also counts as that process's shared memory. Taking the
+        # larger of the two sums avoids counting it twice.
         used = sum(private for private, _ in sizes) + max(files, sum(shared for _, shared in sizes))
         if used <= limit:
             break
