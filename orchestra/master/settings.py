@@ -27,8 +27,8 @@ if TYPE_CHECKING:
 
 # The interval of progress notifications on an idle watch of the etcd API. It is etcd's default.
 PROGRESS_SECONDS = 600.0
-# The default of `split_nodes`. With fewer nodes, a master leaves most of one core idle, so more processes
-# would not help.
+# With `--processes=auto`, a master splits into several processes once the cluster has this many nodes. With
+# fewer nodes, it does not even keep one CPU core busy.
 SPLIT_NODES = 250
 # The default interval at which resource usage is sampled for the dashboard's history.
 HISTORY_SECONDS = 30.0
@@ -74,7 +74,8 @@ class MasterSettings:
     listen: str
     # How long after its agent's connection has closed a node's pods are evicted.
     node_eviction_grace_ms: int
-    # How long an agent without a master goes on running pods that must never run on two nodes at once.
+    # How long a node's agent may go on running StatefulSet pods after it has lost contact with the masters.
+    # It then stops them, so that other nodes can take over. For exceptions, see `objects/pods/fencing.py`.
     node_lease_ms: int = LEASE_MS
     # The API address that other machines use, or "" for the address in `listen`.
     advertise: str = ""
@@ -141,8 +142,8 @@ class MasterSettings:
     def further_hosts(self) -> tuple[str, ...]:
         """Additional hosts on which the API listens, so that pods reach a master that listens on loopback.
 
-        In a pod, 127.0.0.1 is the pod itself. LOCAL_API_HOST is another loopback address, which is routed to
-        the pod's node.
+        In a pod, 127.0.0.1 is the pod itself. So the master also listens on LOCAL_API_HOST (127.77.255.1),
+        for which pods have a route to their node.
         """
         return (LOCAL_API_HOST,) if host_of(self.listen) in ("127.0.0.1", "localhost") else ()
 

@@ -104,7 +104,7 @@ COMMANDS = (
         orchestra events --types=Warning -A -w
         """,
         _events,
-        # A "short read" runs on a blocking socket, which starts faster than asyncio. A watch cannot.
+        # Without --watch, the command runs on a blocking socket, which saves the time to import asyncio.
         is_short_read=lambda session: not session.options.watch,
     ),
 )

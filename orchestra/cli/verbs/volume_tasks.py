@@ -1,10 +1,11 @@
 """Requests and follows tasks on persistent volumes, for `orchestra volume` and `snapshot restore-volumes`.
 
 Orchestra's own provisioner keeps each volume's data on one node. A "task" is a move to another node, a
-snapshot, a restore or a snapshot removal of the volume of one PersistentVolumeClaim ("claim"). It is stored
-in the volume's "record" (`Copies`), an annotation of the PersistentVolume that lists the volume's snapshots
-and its replica on another node, and has at most one task at a time. A controller in the leading master
-(control plane server) does the work, so a task continues after the command has ended.
+snapshot, a restore or a snapshot removal of the volume of one PersistentVolumeClaim ("claim").
+
+A volume's "record" (the class `Copies`) is stored in an annotation of the PersistentVolume. It lists the
+volume's snapshots, its replica on another node, and at most one task. The command only writes the task there.
+A controller in the control plane does the work, so the task continues after the command has ended.
 
 A `Session` holds the flags (`options`), the API client and the output of one run of a command.
 """

@@ -78,7 +78,8 @@ def rootless_findings(purpose: MachinePurpose) -> list[Finding]:
         # The remedy in `why_no_ids` already names the network's missing packages too.
         why_no_network = ""
     for why, consequence in (
-        # This checks whether AppArmor restricts user namespaces.
+        # This checks whether AppArmor restricts user namespaces. Without them, a container runs on the
+        # machine's own files instead of its image.
         (rootless.why_no_namespaces(), "images are ignored"),
         (why_no_ids, "images cannot change their user"),
         (why_no_network if purpose.has_pod_network else "", "pods get no addresses of their own"),
@@ -163,7 +164,7 @@ def local_purpose() -> tuple[MachinePurpose, list[Finding]]:
         if role not in running:
             remedy = f"see why with `orchestra service logs {role}`, then `orchestra service start {role}`"
             found.append(Finding(f"the {role} is set up here but does not run", remedy, is_fatal=True))
-    # `installed` has the roles whose ports may be in use without that being a problem: those that run, and a
-    # configured agent even when it is stopped, because its VXLAN device stays and keeps the UDP port.
+    # The checks accept that the ports of an `installed` role are in use. A stopped agent counts too, because
+    # the VXLAN device that it has created still occupies its UDP port.
     installed = running.keys() | (flags.keys() & {AGENT})
     return MachinePurpose(frozenset(flags), frozenset(installed), flags), found

@@ -1,12 +1,13 @@
 """Computes the managed fields after a create, an update or a patch, that is, any write but an apply.
 
 The write's field manager becomes the owner of the fields that it changes, and their previous owners lose
-them. `recording` calls this module. *Entries* are the parsed metadata.managedFields, as a dict whose key is
-an `Owner`: the manager, operation, API version and subresource. A `WriteScope` describes the write: its
+them. `recording.py` calls this module. *Entries* are the parsed metadata.managedFields, as a dict whose key
+is an `Owner`: the manager, operation, API version and subresource. A `WriteScope` describes the write: its
 manager, its subresource, its API version (`form`) and its Unix time (`seconds`).
 
-A `VersionForm` is one API version of the object's kind. Its `message` is that version's protobuf class,
-`from_stored` converts a stored object to it, and its "layout" says how its fields are merged.
+A `VersionForm` is one API version of the object's kind. Its `message` is that version's protobuf class, and
+`from_stored` converts a stored object to it. `layout_in` returns the version's schema for server-side apply,
+which says, for example, which lists are atomic.
 
 A `Schema` describes how a protobuf message maps to JSON, and `direct` has its `Field`s by number. A field is
 `always_written` if Kubernetes' JSON has it even when it is unset, and `atomic` if one manager owns its whole
@@ -43,7 +44,7 @@ def entries_after_update(
             layout_in(form), *_differing_json(schema_of(form.message), before, form.from_stored(new))
         )
 
-    # A function from an API version to the write's changes in it, or to None if it is no longer served.
+    # `changes_in(api_version)` returns the result of `compare` for that version, or None if it is not served.
     changes_in = scope.in_each_version(compare)
     # All owners lose the fields that the write changes or removes.
     new_entries, _ = release_changed_fields(entries, changes_in)
@@ -81,8 +82,8 @@ def _differing_json(schema: Schema, old: Any, new: Any) -> tuple[dict[str, Any],
         # A list that is neither a map (by `map_keys`) nor a set is atomic.
         if field.is_list and old_value and new_value and not (field.map_keys or field.list_set):
             old_value, new_value = _shorten_atomic_lists(old_value, new_value)
-        # The JSON of both messages has this field, even if one message does not, when it is inlined into its
-        # parent, or when Go would write it as a struct that is not a pointer (a `plain` field).
+        # A nested object is compared field by field only if both sides have it in their JSON. An unset one is
+        # in the JSON too if it is inlined, or if Go writes it as an empty struct (`plain` means no pointer).
         is_in_both = (
             field.inline
             or (field.plain and field.always_written)

@@ -1,13 +1,14 @@
-"""Compiles a NetworkPolicy into the message that the leading master sends to the nodes' agents.
+"""Compiles a NetworkPolicy into the message that the control plane sends to the nodes, which enforce it.
 
 In the compiled policy, a peer's selectors are replaced by the id of a *group*: the set of addresses that the
 selectors match. This module only defines the groups. `groups.py` keeps track of their members, which are sent
 to the nodes separately, so that a pod's arrival does not change the policy.
 
-A *target* is a group whose members each have an address, a protocol and a port number. A compiled egress rule
-allows traffic to the members of its `targets`, in addition to the traffic that matches its peers and ports.
+A *target* is a group whose members are (address, protocol, port number) instead of only addresses. For
+example, an egress rule for the port named "http" needs one, because that may be 80 in one pod and 8080 in
+another. The rule allows traffic to the members of its `targets`, besides what its peers and ports match.
 
-Selectors match not only pods. Each node's ingress proxy and DNS server count as pods in kube-system (SYSTEM)
+Each node's ingress proxy and DNS server can be selected too, as if they were pods in kube-system (SYSTEM)
 with the labels PROXY_LABELS and DNS_LABELS. A `Role` says whether an endpoint is a pod, a proxy or a DNS
 server.
 """
@@ -132,7 +133,6 @@ def _compile_rule(
             wire.NamedPort(protocol=protocol, name=name) for protocol, name in sorted(names)
         )
     elif names:
-        # A named port of an egress rule has a different number in each destination, so it becomes a target.
         roles = (Role.POD, Role.DNS)
         digest = _digest(sorted(names))
         for scope in scopes if peers else [_ALL_PODS]:

@@ -3,9 +3,11 @@
 A `Lease` is part of the replicated state: it has the lease's keys, and its remaining time as the Raft leader
 last wrote it to the log. Deadlines are not replicated. Only the leader's "lessor" (`store/kv/lessor.py`)
 keeps them, by its own monotonic clock, and proposes expiries to the log. A new leader starts each lease with
-the remaining time in its record. That time begins as the full time to live, and the lessor occasionally
-lowers it to the time that is really left. A renewal changes only the deadline, unless the recorded time has
-been lowered: it then raises that again, so that no lease ends early.
+the `remaining_seconds` of its record.
+
+`remaining_seconds` begins as the full time to live, and the lessor occasionally lowers it to the time that is
+really left. A renewal moves the deadline. If `remaining_seconds` has been lowered, the renewal also resets it
+to the full time to live, so that the next leader does not end the lease early.
 """
 
 from collections.abc import Iterable, Sequence

@@ -45,7 +45,7 @@ async def adapt_to_node(
 
     Raises: EnvironmentFailure if the version does not fit, VolumeFailure, OSError.
     """
-    # This is the container's own image. Its label names the Python version that its packages need.
+    # A label of the container's image names the Python version for which its packages were installed.
     image = context.images.image
     needed = image.config.labels.get(labels.PYTHON) if image else None
     if needed:
@@ -79,7 +79,7 @@ def with_own_copy(
         remove_tree(old)
     layer.mkdir(parents=True)
     app_copy = f"{layer.resolve()}{_APP}"
-    # On a node without overlayfs, the image's layers have been merged into this one directory.
+    # This node's runtime cannot mount layers, so `layers` is one directory with all files of the image.
     _copy_tree(spec.root.layers[0] + _APP, app_copy)
     for volume in sorted(volumes, key=lambda each: each.target):
         link = Path(_path_in_copy(os.path.normpath(volume.target), app_copy))

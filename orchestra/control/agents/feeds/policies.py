@@ -6,8 +6,8 @@ to be sent to it. `dispatcher.ObjectFeed` owns the `PolicyFeed`, and reports the
 The *model* (`NodePolicyTracker`, from `objects/traffic`) works out which compiled policies and *groups* each
 node needs. A group is the set of IP addresses that the selectors of a rule's peer match. The model exists
 only while the cluster has policies. Changes of objects are collected, and applied to the model in *passes*.
-The model produces *updates* for agents, each with one encoded policy, group or member of a group (its
-`piece`). The protobuf message that carries an update is called an `Order`.
+The model produces *updates* for agents. An update adds or removes one policy, group or member of a group, and
+`update.piece` is that item as protobuf. Updates are sent in the protobuf message `agent.Order`.
 
 A pod that is new on its node, or has new labels, is *held* until a pass has queued the policies for it.
 Informers of different kinds are not synchronized, so a pod may be seen before a policy that was stored
@@ -62,7 +62,7 @@ class PolicyFeed:
         self._endpoints = informers.of(ENDPOINTS)
         self._sessions = sessions
         self._release = release
-        # `ObjectFeed.wait_current` waits until these informers, among others, have reached a given revision.
+        # `ObjectFeed` reads this list when it has to wait until all informers have reached a revision.
         self.informers = (self._policies, self._namespaces, self._endpoints)
         # The model. It is None while the cluster has no policies.
         self._model: NodePolicyTracker | None = None
@@ -176,7 +176,8 @@ class PolicyFeed:
     def _endpoints_changed(self, old: core.Endpoints | None, new: core.Endpoints | None) -> None:
         """Recompiles the egress policies when the endpoints of the Service default/kubernetes change.
 
-        Rules that allow the API's usual ports are extended to the masters' real ports (`traffic.api_access`).
+        An egress rule that allows port 443 or 6443 of an API server also allows the port on which that server
+        really listens. `with_api_rules` takes the servers' addresses and ports from these endpoints.
         """
         if self._model is not None and key_of(latest(old, new)) == KUBERNETES_SERVICE_KEY:
             with_egress = (each for each in self._policies.list() if each.spec.egress)
@@ -308,5 +309,5 @@ class PolicyFeed:
             sent = agent.Order(object=agent.OrderedObject(policy=update.piece), removed=update.removed)
             entry = agent.Orders(orders=[sent]).SerializeToString()
             for session in sessions:
-                # `key` identifies the policy, group or member. The update replaces a queued one for the same.
+                # `key` identifies the policy, group or member. A queued update with the same key is dropped.
                 session.outbox.push_ahead(update.key, entry)

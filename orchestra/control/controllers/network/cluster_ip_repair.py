@@ -83,12 +83,11 @@ class ClusterIpsReconciler:
         if is_consistent and (service is None or is_complete(service)):
             return DONE
         if self._cidrs.get("", KUBERNETES) is None:
-            # The default ServiceCIDR, which has that name, does not exist yet. Its creation queues all
-            # Services.
+            # The default ServiceCIDR does not exist yet. Its creation queues all Services.
             return DONE
-        # The caches may differ only because one is ahead of the other, so the repair reads the stored
-        # Service. It adds the cluster IPs and records that are missing. `unless_gone` returns None if the
-        # object no longer exists.
+        # One informer may merely lag behind the other, so `repair_cluster_ips` reads the Service from the
+        # store before it adds missing cluster IPs and records. `unless_gone` returns None if the object no
+        # longer exists.
         try:
             repaired = await unless_gone(self._objects.repair_cluster_ips(*key))
         except Forbidden as error:

@@ -14,8 +14,8 @@ updated as pods come and go. The terms:
 - A "counter" counts, for each domain, the pods of all groups that match one PodQuery.
 - "Tags" are index keys, such as `(namespace,)` or `(namespace, label key, label value)`. A group can match a
   query only if the two share a tag.
-- A scheduling decision has a "work budget". When that is used up, DecisionPaused is raised, and the caller
-  repeats the call later to continue.
+- The "work budget" keeps a long count from blocking the event loop. When it is used up, DecisionPaused is
+  raised. The scheduler then yields to the loop and repeats the call, which continues the count.
 
 A group and a counter are linked through their tags when either is created. Placing a pod therefore costs one
 step for each counter that counts it, and a new counter costs one step for each node of its groups.
@@ -131,11 +131,10 @@ class DomainCounter:
 
     def refresh(self) -> None:
         """Rebuilds the sets of nodes from `counts`. Raises: DecisionPaused."""
-        # The nodes of each domain, and under None the nodes that are in no domain. `domains` groups all nodes
-        # by the value of a label. `partition` groups them by a function's result; its first argument only
-        # names the cache entry for that grouping.
+        # The nodes of each domain, and under None the nodes that are in no domain.
         self._domains: Mapping[str | None, NodeSet] = {}
         if self.key == EACH_ZONE:
+            # Groups all nodes by their result of `domain_of`, and caches that under `self.key`.
             self._domains = self._nodes.partition(self.key, self.domain_of)
         elif self.key != EACH_NODE:
             self._domains = self._nodes.domains(self.key)
@@ -253,8 +252,8 @@ class TopologyIndex:
     def drop_partial_counters(self) -> None:
         """Drops the counters that cover only some nodes.
 
-        After a node's labels or taints have changed, the plugins ask for counters with other sets `within`,
-        and updating the old counters would only cost time.
+        Such a counter covers the nodes that a pod's constraints allow. After a node's labels or taints have
+        changed, these may be different nodes, so the counter may never be requested again.
         """
         for query, key, within in list(self._counters):
             if within != ALL_NODES:
@@ -370,8 +369,8 @@ class TopologyIndex:
 
         `is_required` restricts them to required (True) or preferred (False) terms.
         """
-        # No real pod has NO_NAMESPACE. It is set to test whether a pod would fit if no term selected it.
-        # it.
+        # To test whether a pod would fit if pod affinity did not count, the scheduler uses a copy of its
+        # shape in the fake namespace NO_NAMESPACE. No term may select that copy.
         if self.has_terms and shape.namespace != NO_NAMESPACE:
             for term in self._term_index.find(tags_of(shape.namespace, shape.labels)):
                 if is_required in (None, term.is_required) and self.is_in_scopes(shape, term.scope):

@@ -66,15 +66,14 @@ async def python_for(platform: HostPlatform, version: str, workspace: BuildWorks
         folder = workspace.new_path()
         scratch_path = workspace.new_path()
         await _fetch(channel, platform, folder, workspace)
-        # Each host unpacks the archive into a folder of this name. PARTS is the path of its parent folder.
-        await asyncio.to_thread(_pack, folder / "packages", f"{PARTS}/{name}", scratch_path)
+        path_on_hosts = f"{PARTS}/{name}"
+        await asyncio.to_thread(_pack, folder / "packages", path_on_hosts, scratch_path)
         workspace.add_to_cache(scratch_path, archive, CACHED_ARCHIVES_MAX)
     return BundlePart(name, archive)
 
 
 async def _fetch(channel: str, platform: HostPlatform, folder: Path, workspace: BuildWorkspace) -> None:
     """Downloads the conda packages into `folder`/packages, by running the program `conda.py`."""
-    # `format_version` formats a version: (3, 13) becomes "3.13".
     arguments = [
         channel,
         _SUBDIRS[platform.arch],

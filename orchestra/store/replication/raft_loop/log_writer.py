@@ -103,8 +103,8 @@ class DiskLatency:
 class LogWriter:
     """Persists the entries and the hard state (term, vote and commit index) of each Ready.
 
-    When the disk is full, the only member of a cluster discards the entries, fails their proposals, and keeps
-    running. Any other member retries until there is space, and meanwhile keeps new entries in memory only.
+    When the disk is full, a single-member cluster discards the entries, fails their proposals, and keeps
+    running. In a larger cluster, the member retries until there is space, and keeps new entries in memory.
     """
 
     def __init__(
@@ -166,18 +166,18 @@ class LogWriter:
             try:
                 await self._append(ready)
             except DiskFull as error:
-                # New writes are refused only if the other members cannot commit them without this disk.
-                # `allows_interim_ready` is False exactly if this is the cluster's only member.
                 core = self._core
-                is_needed = not core.allows_interim_ready or (
+                is_only_member = not core.allows_interim_ready
+                # New writes are refused only if the other members cannot commit them without this disk.
+                is_needed = is_only_member or (
                     core.role is RaftRole.LEADER and not core.has_quorum_without_self
                 )
                 self.disk_full_message = f"{error}: {_WRITES_REFUSED if is_needed else _NOT_IN_MAJORITY}"
-                # This removes the entries from the core's log, which only a cluster's only member can do.
+                # Discarding can succeed only in a single-member cluster, where no peer has seen the entries.
                 if self._core.discard_unpersisted():
                     self._fail_discarded(ready.entries)
                     return False
-                # Given a text, this fails unsent and new proposals with it. Given None, it accepts them.
+                # While a message is set, queued and new proposals fail with NoSpace and that message.
                 self._proposals.set_disk_full(self.disk_full_message if is_needed else None)
                 self._set_blocked(error)
                 try:

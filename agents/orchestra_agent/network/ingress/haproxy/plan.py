@@ -1,21 +1,22 @@
 """Compiles the ingress proxy's desired routes into a plan: all parts of a HAProxy configuration.
 
 The plan does not depend on what HAProxy runs now; `state.py` compares the two. `proxy.py` calls this module,
-which does no I/O. In the routes (`routes_v1.proto`), a front is a listening port, and a host is a host name
-on a front with its rules. A listener is a front with its addresses on this node. `hosts.py` compiles each
-host.
+which does no I/O. In the routes (`routes_v1.proto`), a "front" is a listening port, and becomes one HAProxy
+frontend. A "listener" has a front and the addresses at which this node opens that port. A "host" is a host
+name on a front, with its routing rules; `hosts.py` compiles it.
 
 HAProxy routes by look-ups in one map file, routes.map, whose entries lead from a host name and a path to a
 backend. A plan refers to a backend by its "key", a hash of its settings. `state.py` later gives each backend
 its name in HAProxy, and puts the names in place of the keys. A backend's `rules` are configuration lines.
 
-HAProxy searches the hosts in "levels", from exact names to the shortest wildcard. A `Step` is a frontend's
-name, a level, and configuration lines for that level. A "snippet" is a piece of configuration that contains
-users' text, and that HAProxy may therefore reject.
+A frontend looks up a request's host name several times: as an exact name, and then as ever shorter wildcards
+(a.b.com, *.b.com, *.com). The "level" is a number that orders these look-ups. A `Step` is the tuple (frontend
+name, level, configuration lines that the frontend runs at that level). A "snippet" is a piece of
+configuration that contains users' text, and that HAProxy may therefore reject.
 
 For a Service that is scaled to zero, HAProxy sends requests to a socket of the agent (the node daemon). The
-agent holds them until the Service has a pod, and then releases them to a second backend for the same Service
-(see `request_holder.py`).
+agent holds them until the Service has a pod, and then passes them back to HAProxy. There a second backend of
+the Service, its "release backend", sends them to the pod (see `request_holder.py`).
 """
 
 import hashlib
@@ -57,8 +58,8 @@ _PROTOCOLS: Final[Mapping[int, str]] = {
 _DNS_NAME: Final = re.compile(r"[-\w.]{1,254}", re.ASCII)
 # An ExternalName Service must not expose the addresses that only the node itself can reach.
 _NODE_LOCAL_RANGES: Final = "0.0.0.0/8 127.0.0.0/8 169.254.0.0/16"
-# The prefix of the map entries that translate the key of a backend for released requests to its name in
-# HAProxy.
+# When the agent passes a held request back, it sends the key of the release backend. HAProxy finds that
+# backend's name by looking up this prefix plus the key in routes.map.
 RELEASED_MARK: Final = "/r"
 
 
@@ -172,8 +173,8 @@ class ProxyPlanner:
     ) -> None:
         earlier, self._pools = self._pools, {}
         backends = dict(backends)
-        # For each backend that can scale to zero: the key of its backend for released requests, which is also
-        # the name of the agent's socket.
+        # Maps the key of each backend that can scale to zero to the key of its release backend. The agent's
+        # socket is named after the latter.
         holders = {}
         if desired.scale_to_zero_ports:
             for key, backend in list(backends.items()):
@@ -260,8 +261,8 @@ def _pool(
         name = re.sub(r"[^\w.:]", "", arguments.partition(" ")[0])
         servers[f"{name}-{hashlib.sha256(arguments.encode()).hexdigest()[:6]}"] = arguments
     if holder:
-        # The connection to the agent has no TLS, which is left to the backend for released requests. HAProxy
-        # gives up a TLS handshake after `timeout connect`, so the agent could hold a request no longer.
+        # Only the release backend uses TLS. With TLS here, the handshake would wait for as long as the agent
+        # holds the request, and HAProxy would abort it after `timeout connect`.
         is_http2 = backend.protocol == routes.Backend.H2C or is_grpc(backend)
         # HELD names both this backup server and the folder of the agent's sockets.
         servers[HELD] = f"unix@../{HELD}/{holder} backup{' proto h2' if is_http2 else ''}"

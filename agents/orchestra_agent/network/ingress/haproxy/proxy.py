@@ -7,9 +7,11 @@ from users. It then updates the running HAProxy through its runtime API, or relo
 writes the files from which HAProxy would start again.
 
 The "state" (`ProxyState`) models what those files and the running HAProxy contain. A plan identifies each
-backend by its "backend key", a hash of its settings. `ProxyState.slots` maps that key to a `backend` section
-of the running configuration. The section's `name` is the key, unless a spare section was taken for it. A
-`Pem` is a certificate with its private key, and a `Version` is HAProxy's major and minor version.
+backend by its "backend key", a hash of its settings. `ProxyState.slots` maps that key to the `backend`
+section that serves it in the running configuration. A running HAProxy cannot add sections, so each
+configuration has unused "spare" ones, which new backends can take without a reload.
+
+A `Pem` is a certificate with its private key, and a `Version` is HAProxy's major and minor version.
 
 "Scale to zero" means that a Service's workload is scaled to zero replicas while it gets no requests.
 HAProxy's request counters show whether such a Service is in use.
@@ -165,8 +167,8 @@ class HAProxyController:
         """
         while True:
             plan = await asyncio.to_thread(self._planner.plan, desired, self._rejected)
-            # A configuration has unused backends, which new routes can take without a reload. The keys of
-            # MIN_SPARE_BACKENDS are their snippets, which are Orchestra's own and need no check.
+            # MIN_SPARE_BACKENDS is keyed by the configuration lines of the spare sections. These lines have
+            # no text from users, so they need no check.
             snippets = plan.snippets - self._accepted - MIN_SPARE_BACKENDS.keys()
             pems = [
                 pem for pem in plan.pems.values() if check_certificates and pem.digest not in self._accepted
