@@ -76,9 +76,9 @@ def resolve_settings(
 def credentials_of(options: Any, server: str) -> Credentials:
     """Returns the credentials for a server, with the overrides from `options`, the parsed flags.
 
-    Without --context, they come from a context that has one of the addresses in `server`, or else from the
-    current context. If the context has no credentials, a pod's service account is used. Environment variables
-    such as ORCHESTRA_TOKEN override both. Raises: OrchestraError.
+    With --context, they come from that context. Otherwise they come from a context that has one of the
+    addresses in `server`, or else from the current context; if that context has none, from a pod's service
+    account. Without --context, variables such as ORCHESTRA_TOKEN override them. Raises: OrchestraError.
     """
     found = (
         credentials_of_context(load_config().contexts[options.context])

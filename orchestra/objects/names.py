@@ -219,10 +219,9 @@ def is_restricted_node_label(key: str) -> bool:
 def self_assigned_node_label(key: str) -> str | None:
     """Checks the key of a label that a node's agent (our kubelet) gives its own node when it registers.
 
-    Labels under node-restriction.kubernetes.io keep sensitive pods off a compromised node, and PROXY_LABEL
-    keeps the proxy's TLS keys off it, so these are errors. The other labels of `is_restricted_node_label`
-    pass, because earlier releases accepted them. A master (a control plane server) drops them from the
-    registration, and accepts the agent.
+    It rejects labels under node-restriction.kubernetes.io, and PROXY_LABEL. With those, a compromised node
+    could attract sensitive pods, or the proxy with its TLS keys. Other restricted labels are no error, so
+    that agents configured for an earlier release can still register; the control plane drops those labels.
     """
     if key == PROXY_LABEL or f".{key.rpartition('/')[0]}".endswith(".node-restriction.kubernetes.io"):
         return f'a node cannot give itself the label "{key[:128]}": set it with `orchestra label node`'

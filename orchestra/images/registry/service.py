@@ -41,8 +41,9 @@ class RegistryService:
     """Holds the parts of a master's registry together, and runs its replication and garbage collection.
 
     `gate` is the master's access control, and `gate.keys` has its keys for TLS and for decrypting the store.
-    `masters` provides the addresses of all masters. `hosts` are the host names by which a caller without TLS
-    may address this master. `unavailable_reason` returns why the master cannot serve now, or "".
+    `masters` provides the addresses of all masters. `hosts` are further names of this master that are allowed
+    in the Host header of a plain HTTP request; that check prevents DNS rebinding. `unavailable_reason`
+    returns why the master cannot serve now, or "".
     """
 
     def __init__(
@@ -85,7 +86,7 @@ class RegistryService:
     async def _follow(self) -> None:
         """Watches the records, and fetches every missing piece. After a failure it checks all again."""
         backoff = Backoff(*_RETRY_BACKOFF_MS)
-        # `records.store` is a wrapper that adds deadlines. `unguarded` is the plain key-value store in it.
+        # `records.store` puts a timeout on each call. The watch uses the underlying store, which has none.
         store = self.records.store.unguarded
         while True:
             try:

@@ -84,7 +84,8 @@ class ScheduledBackups:
         self._items = items
         guards = (await self._member.election.won()).guards
         keys = self._keys
-        # A backup taken before a secure cluster has its keys would be restored without authentication.
+        # In a secure cluster, wait until its keys have been created. Restoring a backup from before that
+        # moment would give a cluster that runs without authentication.
         await keys.wait_until(lambda: keys.has_keyring or not keys.is_secure)
         backoff = Backoff(*_RETRY_BACKOFF_MS)
         try:
@@ -114,7 +115,7 @@ class ScheduledBackups:
         async with asyncio.timeout(self._timeout_hours * 3600):
             outcome = await self._attempt(before.series, due)
         backup = outcome.backup
-        # The keyring's version changes with the cluster's keys, which the user then has to save again.
+        # The version changes when the cluster's keys do. An Event below then asks the user to export them.
         version = self._keys.keyring.version
         after = replace(before, taken=backup.taken, size=backup.size, keyring_version=version)
         await save_progress(store, after, guards)
@@ -161,8 +162,8 @@ class ScheduledBackups:
             # The trial restore reads the keyring from this master's key file, so bring that file up to date.
             await self._keys.save()
             backup = plan.Backup(taken, series, size)
-            # By `due`, the job recognizes a backup that an interrupted attempt has already stored. `location`
-            # is a local folder or an S3 bucket, and `keep` is the number of backups to keep there.
+            # If an interrupted attempt has already stored a backup for the time `due`, the job uses that one.
+            # `location` is a local folder or an S3 bucket, and `keep` is the number of backups to keep there.
             return await run_in_child(
                 BackupJob(file, backup, due, settings.location, settings.keep, self._key_file)
             )
@@ -218,7 +219,7 @@ def _append(file: Path, part: bytes, size: int) -> None:
 def _check_room(file: Path, needed: int) -> None:
     """Raises OrchestraError unless `needed` bytes can be written, and enough of the disk stays free."""
     free = shutil.disk_usage(file.parent).free
-    # This is the free space minus a reserve that Orchestra never uses. The second value counts inodes.
+    # `DiskBudget` keeps a part of the disk in reserve, and returns the free bytes and inodes beyond it.
     usable_bytes, _ = DiskBudget(file.parent).remaining()
     spare = max(_SPARE_BYTES, free - usable_bytes)
     if free < needed + spare:

@@ -2,20 +2,21 @@
 
 The parent keeps the store and the listening socket. It starts one child for the control plane (scheduler,
 controllers and agents' sessions) and some for the API, restarts them when they fail, and hands each accepted
-connection to one of them. It talks to each child over a link (`link.py`). A master may split only after its
-cluster has grown. Its control plane then runs in this process until the child for it is ready.
+connection to one of them. It talks to each child over a link (`link.py`), whose calls raise StoreUnavailable
+once it is lost. A master can also start as one process, and create the `Parent` when the cluster reaches a
+configured number of nodes. Its control plane then keeps running in this process until the child is ready.
 
-Every EXCHANGE_SECONDS it calls each child's `exchange`. That call is a heartbeat, delivers the `MasterState`,
-and shares the `Charges`: how many requests each API caller has made, and how many streaming calls (`streams`)
-it has open. So a caller's limits hold for the whole master and not for each process. A call over a link
-raises StoreUnavailable once that link is lost.
+Every EXCHANGE_SECONDS the parent calls each child's `exchange`. That call is a heartbeat, and delivers the
+`MasterState`. Each API user has a limit on requests per second and on open streaming calls such as watches.
+To enforce these limits across processes, the call also passes `Charges` in both directions: for each user,
+the requests made and the streams opened or closed since the last exchange.
 
 The masters elect one of themselves as the leader, which runs the control plane. A term is one period of
 leadership of this master. A term's `guards` are the comparisons that make the store reject a write after the
 term has ended.
 
-`MasterParts` has this process's components. Its `live` holds the current, reloadable settings, and its
-"actors" are the statuses of supervised tasks. Its `backend` has the store, the election, and the `names` and
+`MasterParts` has this process's components. Its `live` holds the current, reloadable settings, and `actors()`
+returns the status of each background task. Its `backend` has the store, the election, and the `names` and
 `addresses` of all masters. The backend's `gate` is the master's access control: `gate.usage` counts the
 charges, and `gate.keys` has the master's TLS key, the cluster's CAs, and the keys for tokens and Secrets.
 """
@@ -153,8 +154,9 @@ class Parent:
         link = ProcessLink()
         service = link.service = ParentService(self._parts, self, link, self._revision)
         async with run_child(name, link, self._revision_descriptor) as process:
-            # The new child begins with the count of all open streams. This process's new charges go to the
-            # other children first, or the new child would get the streams among them a second time.
+            # The new child starts with `usage.streams`, the total of open streams. That total includes the
+            # charges that this process has not sent yet. Queue those for the other children before the new
+            # one is added to `_processes`, or it would count the same streams twice.
             self._distribute_charges(Charges(), None)
             process.pending_charges.add_streams(self._backend.gate.usage.streams)
             self._processes[name] = process
@@ -168,8 +170,7 @@ class Parent:
                 raise
             finally:
                 del self._processes[name]
-                # The child's streams have ended with it, so they are subtracted (-1) from the callers'
-                # counts.
+                # The child's streams have ended with it, so subtract them from the users' counts.
                 closed = Charges()
                 closed.add_streams(process.open_streams.streams, -1)
                 self._distribute_charges(closed, None)
@@ -208,8 +209,8 @@ class Parent:
             # Send GOAWAY, so that the agents and masters that are connected here open new connections.
             self._engine.drain_connections()
             await run_to_completion(self._stop_local_control_plane())
-            # A "cold" master has no filled caches, and the election avoids it. The child has filled its
-            # caches before it reported that it is ready.
+            # Elections avoid a master that is "cold", meaning that its informer caches are still filling. The
+            # child has filled its caches before it reported that it is ready.
             self._backend.set_cold(False)
             leader = self._backend.election.leader
             self._is_term_used_locally = leader is not None and leader.name == self._parts.live.value.name
@@ -276,9 +277,9 @@ class Parent:
                 )
                 async with Supervisor("leader") as tasks:
                     tasks.start("events", recorder.run)
-                    # Starts the health checks and the backups, which get their data from the method `parts`.
+                    # Starts the health checks and the backups. Backups call `self.parts()` for their data.
                     self._backend.lead(tasks, recorder, self)
-                    # The first task, "events", is left out: the control plane reports a task of that name.
+                    # Report these tasks too, but not "events": the control plane has a task of the same name.
                     parts.extra_actors = lambda: (*self._tasks.status(), *tasks.status()[1:])
                     try:
                         await term.over()
@@ -308,9 +309,9 @@ class Parent:
         # which it is passed connections.
         if connection_handoff.is_from_agent_or_master(first_bytes, self._backend.gate.keys.is_secure):
             control = self._processes.get(CONTROLLERS)
-            # While the control plane starts, an agent's connection is queued for it only if there is no other
-            # master. Otherwise the agent is disconnected and dials another master. If this process served the
-            # connection, it would have to forward its calls permanently.
+            # Once the control plane has left this process, do not serve such a connection here: every call on
+            # it would have to be forwarded to the child. If the child is not ready, drop the connection, so
+            # that the agent tries another master. If there is no other master, queue it for the child.
             may_wait = self._control_plane_moved.is_set() and len(self._backend.names()) == 1
             if control is not None and (control.is_ready or may_wait):
                 connection_handoff.send(control.connections, transport, first_bytes)
@@ -395,7 +396,7 @@ class Parent:
             # A child that has exited meanwhile uses no keys.
             with contextlib.suppress(StoreUnavailable):
                 await first_of(asyncio.shield(service.is_ready), process.link.lost.wait())
-                # "Trust" is the record of the cluster's keys.
+                # The "trust version" is the version of the stored record of the cluster's keys.
                 await process.link.call("wait_for_trust_version", version)
 
     async def scrape_all(self) -> dict[str, Metrics]:

@@ -170,8 +170,8 @@ def _prune(scope: WriteScope, value: Any, last: ManagedEntry, owners: list[Manag
     layout = layout_in(form)
     whole = _convert_json(value, scope.form, form)
     # When a manager gives up the last field of a nested object, remove the whole object, including its
-    # defaulted fields. The status of a built-in kind is an exception: Orchestra's own components write fields
-    # there that no entry lists.
+    # defaulted fields. In the status of a built-in kind, remove only the manager's own fields: Orchestra's
+    # components write fields there without appearing in managedFields, and those must stay.
     is_built_in_status = scope.subresource == "status" and not isinstance(form, CustomVersionForm)
     given_up = last.fields if is_built_in_status else with_parents(layout, last.fields)
     rest = without(layout, whole, given_up)

@@ -198,7 +198,7 @@ class UsageTally:
         # The number of objects that are counted.
         self.size = 0
         self._used = total(quota, kind, (), 0)
-        # The pods that are being deleted and count fully, by name, each with the end of its grace period.
+        # The pods that are being deleted but still use resources, by name, each with its grace period's end.
         self._terminating: dict[str, tuple[int, core.Pod]] = {}
 
     def count(self, old: Any | None, new: Any | None) -> None:
@@ -206,9 +206,9 @@ class UsageTally:
         if old is not None:
             self.size -= 1
             was_terminating = self._terminating.pop(old.metadata.name, None) is not None
-            # Subtract exactly what was added. An object is added as of time 0, when no grace period is over.
-            # But once a pod's grace period has ended, `used_at` removes the pod from `_terminating`, and adds
-            # it again as of the end of that period, which leaves it only in `count/pods`.
+            # Subtract exactly what was added, by passing the same time to `_add`. Normally that is 0, which
+            # is before the end of any grace period, and so gives the full usage. But if `used_at` has
+            # removed a pod from `_terminating`, it has recounted the pod as of the end of its grace period.
             counted_at_ns = 0 if was_terminating else (self._until_ns(old) or 0)
             self._add(old, counted_at_ns, -1)
         if new is not None:

@@ -68,8 +68,7 @@ class SecretStrategy(Strategy[core.Secret]):
     def validate_update(self, errors: FieldErrors, new: core.Secret, old: core.Secret) -> None:
         if new.type != old.type:
             errors.immutable("type", new.type)
-        # An immutable Secret must keep its content. The dictionary tells whether each content field has
-        # changed.
+        # If `old` has `immutable: true`, this rejects a change of `data`.
         check_immutable(errors, new, old, {"data": new.data != old.data})
 
     def warnings(self, obj: core.Secret) -> Iterator[Violation]:
@@ -83,7 +82,7 @@ class SecretStrategy(Strategy[core.Secret]):
             for name in _REQUIRED_KEYS[_TLS]
         )
         if problem := key_pair_problem(chain, key):
-            # The message has Go's wording, which reveals whether the certificate or the key is at fault.
+            # `problem` is worded like an error of Go's crypto/tls. These words mark a bad certificate.
             is_certificate = "certificate input" in problem or problem.startswith("x509")
             # The warning is printed without its path, as in Kubernetes. The command line uses the path to
             # find the line in the manifest.

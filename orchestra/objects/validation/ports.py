@@ -1,7 +1,7 @@
 """Validates port numbers and references to ports, for pods, Services, endpoints and network policies.
 
-A function of `names` returns what is wrong with a value, or None. `errors.check` calls such a function, and
-records its message.
+`names.port_number` and `names.port_name` return an error message, or None for a valid value. `errors.check`
+calls such a function, and records its message.
 """
 
 from orchestra.objects import intstr, names

@@ -16,8 +16,8 @@ class JoinArguments(NamedTuple):
     # The text of --join: a token and the public key of the cluster's certificate authority. With "", the
     # subprocess calls without TLS or a token, which only a master on the same machine accepts.
     join_string: str
-    # The id of the join token or, without one, the masters' addresses. It is stored as `JoinState.joined_by`,
-    # so that a later change of it makes the node join again.
+    # The public id of the join token, or the masters' addresses if there is no token. The subprocess stores
+    # it, so that the agent can tell later that it was given another token, with which it may join again.
     joined_by: str
     # If true, the master must run on this machine, as root or as the agent's user.
     only_own_master: bool

@@ -24,7 +24,7 @@ HOLDING_CHAIN: Final = "asleep"
 # it.
 QUEUE_CHAIN: Final = "to_queue"
 USED_SET: Final = "used"
-# The timeout of the elements of `used`. It is only a clock, so it is chosen to be very long.
+# The timeout of the elements of `used`. They should not expire: idle time is this minus the time left.
 USED_SECONDS: Final = 400 * 86_400
 
 

@@ -53,8 +53,8 @@ class FirewallMonitor:
         self._on_change = on_change
         # A message for users about the packets that the firewall drops, or "" if it drops none.
         self.problem = ""
-        # The ports of the node's ingress proxy. While this is None, the ports that are open stay open, which
-        # preserves them across a restart of the agent.
+        # The ports of the node's ingress proxy, or None until `open_ports` is called. With None, a check
+        # keeps the ports that iptables accepts already, so that a restart of the agent does not close them.
         self._ports: frozenset[int] | None = None
         self._check_needed = asyncio.Event()
         self._check_needed.set()
@@ -74,7 +74,7 @@ class FirewallMonitor:
         if not await asyncio.to_thread(_has_foreign_rules, layout):
             return ""
         try:
-            # The result has each iptables executable that had to add a rule.
+            # This returns the path of each iptables program through which it has changed rules.
             for program in await in_thread(iptables.accept_pod_traffic, layout, self._ports):
                 log.info(
                     "the firewall drops by default: added rules that accept pods' packets", program=program
@@ -173,7 +173,7 @@ def find_dropped_traffic(layout: NetworkLayout, pod_numbers: Sequence[int]) -> s
                     pods.append(stack.enter_context(_bound_udp_socket(family.node_cidr[number])))
             for sender, receiver, destination, description in (
                 (pods[0], pods[1], family.node_cidr[pod_numbers[1]], "between pods"),
-                # The node's rules translate this address to the node's own, as they do for DNS queries.
+                # An unused address, which the agent's nftables rules DNAT to the gateway like a DNS query.
                 (pods[0], node, family.firewall_test_address, "from pods to the node's DNS"),
                 (node, pods[0], family.node_cidr[pod_numbers[0]], "from the node to pods"),
             ):

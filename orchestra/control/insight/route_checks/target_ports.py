@@ -4,9 +4,11 @@ This is part of the diagnosis of why an Ingress or a Gateway API route does not 
 it. A "rule" is a rule of that Ingress or route. A pod is "probed" if its listening sockets have been read,
 and its sockets are "shared" if it uses its node's network.
 
-Each result is an `Observation`: sentences about the Service ("it") with the state BAD (requests fail) or BUSY
-(a warning), advice, and the RBAC permissions that a user needs to see them. A warning `is_minor` if it will
-probably go away by itself. Its `cause` classifies the fault, and its `pod` names a pod that does not listen.
+Each result is an `Observation`. It has a state, which is BAD (requests fail) or BUSY (a warning); a text, in
+which "it" means the Service; the RBAC permissions that a user needs to see the text; advice; and a command.
+A warning `is_minor` if it will probably go away by itself. `cause` classifies the fault, and `pod` names a
+pod that does not listen.
+
 `listing` returns the permission to list a kind, and `command` formats an `orchestra` command line.
 """
 
@@ -124,6 +126,7 @@ def not_listening(
         text += f", but nothing listens there in {pod_text}, which shares its node's network."
         declared = _declared_ports(first.pod, "TCP")
         if target in declared or isinstance(target, str):
+            # The node may choose the host ports of such a pod, and passes the first in the variable PORT.
             advice = "Make the application listen on the port that the node gives it, as in $PORT."
         else:
             advice, command_line = _suggest_target_port(service, port, declared)

@@ -3,8 +3,8 @@
 They come from the running program, from a wheel, or from a checkout. Together they form a "release", which is
 named by Orchestra's version and a hash of the files.
 
-A `PackedFile` has a path within the release's archive, the content, and optionally the path of a local file.
-If that file has the same content, its cached bytecode is put into the archive, which saves compiling it.
+A `PackedFile` has a path within the release's archive, and the content. Its optional third field is the path
+of the same module in the running Orchestra, whose .pyc file is reused if the two sources are identical.
 """
 
 import asyncio

@@ -24,7 +24,7 @@ from orchestra.objects.schemas.values import normalized
 from orchestra.objects.schemas.work_limit import ValidationBudget
 from orchestra.objects.validation.violations import FieldErrors
 
-# The path `default`, as a linked list (see `paths.py`). The errors in a default start with it.
+# The start of the field path of each error in a default. A path is a pair (parent path or None, last key).
 _DEFAULT_PATH = (None, "default")
 
 
@@ -112,5 +112,6 @@ def _validate_default(node: SchemaNode, budget: ValidationBudget) -> list[Violat
     # The old value is first the default itself, and then missing, as in a create.
     for old in (node.default, ABSENT):
         runner.run(node, node.default, _DEFAULT_PATH, old)
-    # `ratcheted` has the faults of unchanged values. An update only warns about them, but here they count.
+    # `ratcheted` has the rule failures that an update would only warn about, because the value is unchanged
+    # (Kubernetes' validation ratcheting). In a default they are errors too.
     return violations_of((*runner.faults, *runner.ratcheted))

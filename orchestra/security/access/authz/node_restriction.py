@@ -1,9 +1,9 @@
 """Confines a node's credential to its own objects, as Kubernetes' admission plugin NodeRestriction does.
 
-`admission/plugins.py` calls `write_refusal` for each write by a node, through REST or gRPC, and
-`authorizer.py` calls `is_bound` for the Node authorizer. Both import this module only then. It is rarely
-needed, because Orchestra's own agents (the node daemons) write only through their session (one long gRPC
-stream), which has its own checks in `control/agents`. Token requests are checked in `api/requests/tokens.py`.
+`admission/plugins.py` calls `write_refusal` for each API write by a node, and `authorizer.py` calls
+`is_bound` for the Node authorizer. Orchestra's own node agents do not write through the API, but send their
+updates over one long gRPC stream, which is checked in `control/agents`. Token requests are checked in
+`api/requests/tokens.py`.
 
 In a `Request`, `obj` is the new object, or for a delete a copy of the stored one. `old` is the stored object,
 or None for a create, and `existing` returns `old` after asserting that it is not None. `same` compares two
@@ -111,8 +111,8 @@ def _name_of(request: Request) -> str:
 def _stores_metadata(request: Request) -> bool:
     """Whether a write can change the object's metadata.
 
-    A status write through Kubernetes' REST API, which sets `strict`, can. One through Orchestra's own gRPC
-    API stores only the status, so its caller may leave the rest of the object out.
+    `strict` is true for a write through Kubernetes' REST API, where a status update stores metadata too. In
+    Orchestra's own gRPC API it stores only the status, so the caller may leave the rest of the object out.
     """
     return not request.subresource or request.write_options.strict
 

@@ -5,9 +5,9 @@ admission and validation in the CRD version of the request (`form`), and is conv
 in `commit`. The `converter` does that, if necessary through the CRD's conversion webhook.
 
 A custom object has typed metadata, and keeps all its other fields as JSON in `content`. To "settle" the
-content is to prune it and set its defaults by the version's schema. `schemaHash` names the schema by which it
-was settled, or is 0. A client's write through the REST or gRPC API is "strict": it gets exactly Kubernetes'
-checks. The writes of Orchestra's own controllers are not strict, and skip some of them.
+content is to prune it and set its defaults by the version's schema. `schemaHash` is the hash of that schema,
+or 0 if the content may not be settled. A client's write through the REST or gRPC API is "strict": it gets
+exactly Kubernetes' checks. The writes of Orchestra's own controllers are not strict, and skip some of them.
 
 The base classes supply `obj` (the object to store), `old` (the object before an update), `is_large` (whether
 one of the two is so large that it is processed in a thread), and `removes` (whether the write deletes the
@@ -142,8 +142,9 @@ class _CustomWrite(WriteRequest[CustomObject]):
         as_read: CustomObject = await run_in_thread_if_long(
             is_long and not obj.schemaHash, lambda: storage.read(obj)
         )
-        # Defaults that the write has not set, such as those of a new object's status, are not stored. If
-        # there are none, `as_read` is stored, because its `schemaHash` saves later reads from settling it.
+        # `as_read` may have more defaults than `obj`, such as those of a new object's status. They must not
+        # be stored, so `obj` is stored then. If the contents are equal, store `as_read`: it has the
+        # `schemaHash`, so later reads need not settle it again.
         self.obj = as_read if as_read.content == obj.content else obj
         return as_read
 
@@ -184,8 +185,8 @@ class CustomUpdate(_CustomWrite, UpdateWrite[CustomObject]):
     old: CustomObject
     stored: CustomObject
 
-    # Whether `old` is the stored object itself, without conversion. That is so for a controller's write,
-    # which names no version and usually changes only metadata. `form` is then the stored object's version.
+    # True for a write by one of Orchestra's controllers, which does not ask for a particular CRD version.
+    # `old` is then `stored` itself, and `form` is the version in which that object is stored.
     is_unconverted = False
 
     @property
@@ -210,7 +211,7 @@ class CustomUpdate(_CustomWrite, UpdateWrite[CustomObject]):
                 wanted.content = rules.with_status_of(wanted.content, old.content)
             wanted.schemaHash = old.schemaHash
             self.obj = lifecycle.prepare_update(wanted, old, subresource="", now_ns=now_ns)
-        # Sets metadata.managedFields, in the compressed form (the "pack") in which they are stored.
+        # Sets metadata.managedFields, which are stored as compressed bytes.
         recording.attach_pack(self.obj, old, self.packed_managed_fields or b"")
         self.removes = lifecycle.is_ready_for_removal(self.obj)
         return not _is_same(self.obj, old) or (not self.is_verbatim and self._is_outdated)

@@ -1,7 +1,7 @@
 """Backups: writes and checks the file of `orchestra snapshot save`, and restores Raft members from it.
 
-The format is that of the snapshots in a data directory: a file header, the "mark" (the last included log
-index and term, and the members), the chunks of the "machine" (the key-value state machine), and a digest. An
+The format is that of the snapshots in a data directory: a file header, a `SnapshotMark` (the index and term
+of the last included log entry, and the members), the key-value state machine in chunks, and a digest. An
 "annex", a ZIP archive with images and volumes, may follow; see `orchestra.store.persistence.backup_archive`.
 
 Restored members form a new cluster with a new membership. As in etcd, the store has keys, their revisions and
@@ -79,7 +79,7 @@ class BackupInfo:
 
 
 def backup_parts(identity: MemberIdentity, mark: SnapshotMark, chunks: Iterable[bytes]) -> Iterator[bytes]:
-    """Yields the bytes of a backup. `chunks` is the machine at `mark`, encoded by `mvcc.snapshot`."""
+    """Yields the bytes of a backup. `chunks` is the encoded state machine as of the log entry `mark`."""
     encoder = SnapshotEncoder(identity, mark.index)
     yield encoder.begin() + encoder.chunk(encode_snapshot_header(mark))
     for chunk in chunks:
@@ -231,7 +231,7 @@ def restore_backup(disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap)
 def _write_data_directory(
     disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap, info: BackupInfo
 ) -> BackupInfo:
-    """Writes the snapshot, an empty Raft log (`Journal`), and last the member's ids, which make it valid."""
+    """Writes the snapshot, then an empty Raft log (`Journal`), and then the file with the member's ids."""
     # This empty file marks the directory as incomplete until the end of this function.
     replace_file(disk, data_dir / RESTORING, b"")
     mark = SnapshotMark(info.index, info.term, bootstrap.configuration)
@@ -295,7 +295,7 @@ def _sha256(disk: Disk, path: Path, length: int) -> bytes:
 
 
 def _read(disk: Disk, path: Path) -> tuple[SnapshotMark, KvStateMachine, str]:
-    """Returns a backup's mark, its machine, and the hash of the machine's chunks."""
+    """Returns a backup's mark, its state machine, and the hash of the state machine's chunks."""
     digest = blake2b(digest_size=16)
 
     def hashed_chunks() -> Iterator[bytes]:

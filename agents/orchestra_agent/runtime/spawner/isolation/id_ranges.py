@@ -31,8 +31,8 @@ def reserve(pod: str, record: str) -> tuple[int, int]:
     range after a restart of the container runtime. Raises: OSError.
     """
     recorded = _read(record).strip()
-    # After such a restart, a recorded range is unlocked until its pod reserves it again. Each new pod starts
-    # its search at an index that is computed from its uid, so that it seldom takes one of those ranges.
+    # A restart of the runtime releases all locks, so a new pod could take an older pod's range before that
+    # pod reserves it again. To make this unlikely, a new pod starts its search at an index given by its uid.
     start = (int(recorded) - FIRST) // SIZE if recorded.isdigit() else int.from_bytes(pod.encode(), "big")
     taken = taken_ranges(
         b"\n".join(map(_read, _ACCOUNT_FILES)), b"\n".join(map(_read, _SUBORDINATE_ID_FILES))
