@@ -16,9 +16,8 @@ T = TypeVar("T")
 # Without a pause between batches, the steps of many batches would pile up in one iteration.
 BATCH_SIZE: Final = 16
 _PAUSE_SECONDS: Final = 0.012
-# The pause for closing streams whose agents then all connect to another master. If this process is
-# overloaded, its timers run late, which delays the next batch. An overload of the other master has no such
-# effect, so the pause itself has to be long enough.
+# The pause for closing streams whose agents then all reconnect to another master. It is longer so that they
+# do not overload that master, which has no way to slow these batches down.
 LONG_PAUSE_SECONDS: Final = 0.05
 
 

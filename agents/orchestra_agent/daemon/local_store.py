@@ -6,8 +6,9 @@ often, such as readiness, are left out. Writes are atomic. The folder has mode 0
 Secrets. The Secrets are encrypted too, with a key that is kept elsewhere in the agent's data directory, which
 is the folder's parent.
 
-Each pod has its own file. Most other files hold a dump of one component of the agent, in the format in which
-the master sends objects: a serialized `Orders` message.
+Each pod has its own file. Most other files hold a group of objects, such as all Services and EndpointSlices,
+as a serialized `Orders`: the protobuf message in which a master (control plane server) sends objects to
+agents.
 """
 
 import asyncio

@@ -16,7 +16,7 @@ _OOM_SCORE = "-999"
 # Parameters of mallopt(3).
 _M_TRIM_THRESHOLD = -1
 _M_MMAP_THRESHOLD = -3
-# Their values. The buffers of logs and streams are below both, so malloc reuses them without system calls.
+# Their values. The agent's I/O buffers are smaller than both, so malloc reuses them without system calls.
 _MMAP_BYTES = 1 << 20
 _TRIM_BYTES = 4 << 20
 # The delay between activity and the release of memory. It doubles after each release, because a release costs

@@ -8,7 +8,8 @@
 This module splits the input into frames, and handles DATA, HEADERS, CONTINUATION and RST_STREAM. `control`
 handles all other frames, `sending` produces the output, and `stream` defines the events. `orchestra.aio.rpc`
 drives it from sockets. An event is a tuple: its kind, the stream or None, a value that depends on the kind,
-and whether the peer will send nothing more on the stream. This module re-exports all kinds of events.
+and whether the peer will send nothing more on the stream. The kinds, such as DRAINED and READY, are
+documented in `stream`. Most are imported here only to be re-exported.
 """
 
 from typing import Final
@@ -51,8 +52,8 @@ class Http2Connection:
 
     client: whether this side is the client, which opens the streams.
     memory: the memory budget that all connections of a server share.
-    may_stall: announces, by an HTTP/2 setting of Orchestra's own, that this client may be too busy to answer
-    pings. Orchestra's servers then tolerate that.
+    may_stall: tells the server, by a custom HTTP/2 setting, that this client may be too busy to answer pings.
+        An Orchestra server then keeps the connection open as long as TCP segments are acknowledged.
     Each argument `now` is in seconds on a monotonic clock.
     """
 
@@ -102,7 +103,7 @@ class Http2Connection:
 
     def receive(self, data: bytes, now: float) -> list[Event]:
         """Parses received bytes, and returns the events. After a CLOSED event, close the socket."""
-        # The limiter keeps the time of this call, which the methods below also read from there.
+        # The rate limiter needs the current time. The methods below also read it from `_overhead.now`.
         self._overhead.now = now
         if self.failure is None:
             try:

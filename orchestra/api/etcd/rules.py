@@ -48,8 +48,8 @@ KEYS_RESOURCE: Final = "keys"
 OBJECT_PREFIX: Final = REGISTRY.encode()
 # The prefixes of Kubernetes objects and of the control plane's own keys.
 _RESERVED_PREFIXES: Final = (OBJECT_PREFIX, store_layout.PREFIX)
-# The most values that are taken from `_txn_rights`. A transaction within etcd's limit of 128 operations in a
-# branch normally has far fewer.
+# A transaction needs cluster-admin if its operations and their rights add up to this many, which bounds the
+# work of checking it. One within etcd's limit of 128 operations in a branch normally has far fewer.
 _TXN_RIGHTS_MAX: Final = 2048
 # The verb for a range of keys, by the verb for a single key.
 _RANGE_VERBS: Final = {"get": "list", "delete": "deletecollection"}
@@ -109,9 +109,10 @@ def _right_to_objects(verb: str, key: bytes, end: bytes) -> Attributes | None:
 
 
 def right_to_overwrite(verb: str, key: bytes, end: bytes = b"") -> Attributes:
-    """Like `right_to`, but an object needs cluster-admin, as the write bypasses validation and admission.
+    """Like `right_to`, but a key under /registry/ always needs cluster-admin.
 
-    This is for deletions of a range, and for the writes of transactions, locks and elections.
+    This is for deletions of a range, and for the writes of transactions, locks and elections. Those would
+    change a Kubernetes object without validation and admission.
     """
     return _admin_right(key) if key.startswith(_RESERVED_PREFIXES) else right_to(verb, key, end)
 

@@ -2,8 +2,8 @@
 
 Only the leader has the agents' sessions (one long stream from each node), so only it can serve logs, exec,
 metrics and the like. A forwarded call impersonates the original caller, whom the context variable CALLER
-holds. A master can run as several processes, of which only one, its "control plane", has those sessions. The
-other processes forward to that one in the same way.
+holds. A master can run as several processes. Only one of them, called the control plane process, then has the
+sessions, and the master's other processes use this module to forward calls to it.
 """
 
 import asyncio
@@ -44,7 +44,7 @@ class Forwarding:
         self._channel_tls: Tls | None = None
         self._name = name
         self._leader = leader
-        # Returns the address of this master's control plane if that runs in another process, or else "".
+        # Returns the address of this master's control plane process if that is another process, or else "".
         self.own_control_plane: Callable[[], str] = lambda: ""
         # The address that `_channel` connects to.
         self._address = ""
@@ -191,7 +191,8 @@ class Forwarding:
         if leader is not None and leader.name == self._name:
             address = self.own_control_plane()
             if address:
-                # Forward to the control plane process. The empty name passes the check for `_name` below.
+                # Forward to the control plane process. The name is empty so that the check
+                # `leader.name == self._name` below does not refuse the call.
                 leader = Leader("", address)
         if leader is None or not leader.address or self._closed:
             raise _unavailable("no master leads now: check that a majority of them runs")

@@ -36,13 +36,15 @@ _LOCK_SECONDS: Final = 5.0
 class Origin(NamedTuple):
     """How entries were generated, so that they can be generated again when the cluster is recreated."""
 
-    # The address of a master on this machine, if it lets the user in without credentials, and otherwise "".
+    # The address of the master from which new credentials can be fetched, or "". It is set only for a master
+    # on this machine that has accepted the user without a token or a certificate.
     local_master: str = ""
     # The context in Orchestra's own configuration file from which the credentials were taken.
     context: str = ""
-    # The flags of `orchestra config kubeconfig`: --direct (name only the first master, and use no credential
-    # plugin), and --master (the masters' addresses).
+    # The flag --direct of `orchestra config kubeconfig`. With it, the kubeconfig's server is the first
+    # master, and not an address that fails over between masters.
     direct: bool = False
+    # The masters' addresses, if that command was given them with --master.
     masters: Sequence[str] = ()
 
 

@@ -88,9 +88,10 @@ def _service_url_lines(
 
 
 def _belongs_to_ingress_proxy(obj: ApiObject) -> bool:
-    """Whether an object belongs to the proxy that serves Ingresses, or to its relay.
+    """Whether an object belongs to the built-in proxy that serves Ingresses, or to its relay.
 
-    The relay passes connections to the proxy on a rootless node. PROXY and RELAY are their name prefixes.
+    The relay is a pod on a rootless node that forwards connections from the host's network to the proxy's
+    pod. PROXY and RELAY are the prefixes of the pods' names.
     """
     return bool(obj.metadata.namespace == "kube-system" and obj.metadata.name.startswith((PROXY, RELAY)))
 
@@ -98,8 +99,8 @@ def _belongs_to_ingress_proxy(obj: ApiObject) -> bool:
 def how_to_reach(server: str, data_dir: Path, environment: Mapping[str, str]) -> list[str]:
     """Returns the lines that explain how other terminals can reach the cluster at `server`.
 
-    They include a warning if commands would go to another cluster. `up` never switches the user's current
-    context, because terminals that use it would change clusters unnoticed, and change back at Ctrl-C.
+    They include a warning if commands would go to another cluster. `up` never changes the user's current
+    context, because commands in other terminals would then go to a different cluster without notice.
     """
     # The server and the namespace that a command without flags would use.
     settings = resolve_settings(environment=environment)

@@ -21,8 +21,9 @@ _COUNTED_DEPTH_MAX = 100
 # A parsed message takes memory for each field of its type, set or not. So a message of a type with many
 # fields, such as a container or a schema, counts as one extra value for every 11 fields of the type.
 _FIELDS_PER_VALUE = 11
-# The fields that hold JSON text, and how many of its commas and opening brackets count as one value.
+# The names of the protobuf fields that hold JSON text, as in Kubernetes' RawExtension.
 _JSON_FIELDS = ("raw", "Raw")
+# That JSON is not parsed here. Instead, every four commas or opening brackets in it count as one value.
 _JSON_MARKS_PER_VALUE = 4
 _VARINT_BYTES_MAX = 10
 # Protobuf's wire types are the lowest three bits of a tag. These two have a variable size.

@@ -4,9 +4,9 @@ Certificates and private keys are PEM, except in `subject_of`. Public keys given
 points. A parameter named `signer` is the private key of the issuing CA.
 
 The certificates are valid from 1970 to 9999, so that neither a wrong clock nor a long shutdown locks a
-machine out. Instead, masters look each client's public key up in the "credentials", the cluster's records of
-its clients, where it can be revoked. Only the certificate for a CertificateSigningRequest has real dates,
-because no master or agent depends on it.
+machine out. Access ends by revocation instead: the cluster stores each client's public key in a record called
+a "credential", which masters check when they authenticate the client. Only a certificate that is issued for a
+CertificateSigningRequest expires, because masters and node agents do not use those for themselves.
 """
 
 import hashlib
@@ -65,9 +65,9 @@ def pinned_authority(pin: bytes) -> bytes:
     """Returns a CA certificate for `pin`, the CA's public key in a join string. Raises: UsageError.
 
     A join string is the line that `orchestra token create` prints, with which a machine joins the cluster.
-    That machine verifies the masters with this certificate. It is signed with a throwaway key, which works
-    because a CA's name is derived from its key, and TLS does not check the signature of a trusted
-    certificate.
+    That machine verifies the masters with this certificate as its trust root. It lacks the CA's private key,
+    so it signs with a throwaway key: TLS does not check a trust root's signature. The subject matches the
+    issuer in the masters' certificates, because a CA's name is derived from its public key.
     """
     try:
         return authority_certificate(pin, new_key())

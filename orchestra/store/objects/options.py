@@ -30,8 +30,9 @@ class WriteOptions:
     unknown_fields: Literal["Strict", "Warn", "Ignore"] = "Strict"
     # Called with each warning for the client.
     warn: Callable[[str], None] = _discard_warning
-    # The API group and version in which a patch or an apply is written, such as autoscaling/v1. The write
-    # still returns the message type of the stored kind. None stands for the stored version.
+    # The API group and version that the request uses, such as autoscaling/v1, or None for the version in
+    # which the kind is stored. A patch or an applied manifest is interpreted in this version. The object that
+    # the write returns still has the protobuf class in which the kind is stored.
     view: Resource | None = None
     # The query parameters fieldManager and fieldValidation as (name, value), if the request has them.
     # Webhooks get them in the `options` of the AdmissionRequest.
@@ -41,9 +42,9 @@ class WriteOptions:
     # Objects of any kinds that the client will create before this one, such as its Namespace. In a dry run,
     # admission treats them as if they existed.
     planned: tuple[Any, ...] = ()
-    # Keys of annotations that Orchestra adds and hides from this client, unless the client has written them.
-    # An update that lacks such an annotation does not remove it. The tuple is empty unless the client is
-    # Terraform, in whose plans the annotations would show up as changes.
+    # For a request from Terraform: the keys of the annotations that Orchestra itself adds to this kind. The
+    # REST API hides them from Terraform, which would plan to remove them, so an update that lacks one keeps
+    # it. An annotation that Terraform or a server-side apply has set is neither hidden nor kept.
     hidden_annotations: tuple[str, ...] = ()
 
     def planned_object(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:

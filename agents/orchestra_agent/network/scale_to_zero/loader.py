@@ -1,9 +1,9 @@
-"""Loads the node's part of scaling to zero when the node sees the first Service that can scale to zero.
+"""Loads the node agent's scale-to-zero code when the node sees the first Service that can scale to zero.
 
-That part keeps new connections waiting while their Service's pods are scaled down to zero. Its "waker" asks
-the master that runs the controllers to scale them up again ("wake" them). It also reports each Service's
-"idle time", which is how long it has had no traffic on this node. The master asks for that before it scales a
-workload down.
+That code keeps new connections waiting while their Service has no pods. Its "waker" asks the master that runs
+the controllers to scale the workload up again ("wake" it). The waker also reports each Service's "idle time",
+which is how long it has had no traffic on this node. The master asks for that before it scales a workload
+down.
 
 `daemon/parts.py` creates the loader. This is the only module of the package that an agent without such a
 Service imports. The `catalog` has the Services that the node knows, and the `outbox` queues messages for the
@@ -43,7 +43,7 @@ class ScaleToZeroLoader:
         return ServiceWaker(self._catalog, self._outbox)
 
     def install_packet_holder(self, kernel: KernelServices, record: Callable[[RecordEvent], None]) -> None:
-        """Gives the nftables rules a packet holder, just before they first need one.
+        """Arranges for `kernel.holder` to be set as soon as a Service can scale to zero.
 
         The holder keeps a connection's first packets in a netfilter queue until the Service has an endpoint.
         `kernel` writes the nftables rules of Services, and `record` records an Event about the node.

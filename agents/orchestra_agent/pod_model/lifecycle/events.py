@@ -197,8 +197,8 @@ class PodDeleted:
     grace_ns: int
     # Whether to stop without draining, because no master is going to confirm it.
     skip_drain: bool = False
-    # Whether the pod is ready according to the API. Nodes then route to it even if it is no longer ready
-    # here.
+    # Whether the pod's status in the API says Ready. That status can lag behind the state machine, and nodes
+    # route by it, so the pod then needs draining even if its containers have just stopped being ready.
     is_ready_in_api: bool = False
     # The time to add to the default limit on waiting for that confirmation. The master sets it in a large
     # cluster, where it takes longer to remove the pod from its Services on all nodes.

@@ -140,7 +140,8 @@ class NodeExaminer:
             details = list(islice(self._details(message, node), _REASONS_MAX))
             for reason in details or [_generic_reason(message)]:
                 found[reason.text] = reason
-        # Replicas that avoid each other would be named twice, for the pod's rule and for their own.
+        # If this pod and another have anti-affinity to each other, as replicas often do, both rules reject
+        # the node. Report only this pod's rule.
         reported = [(each.key, each.pods) for each in found.values() if each.kind == "antiAffinity"]
         return [
             r for r in found.values() if r.kind != "existingAntiAffinity" or (r.key, r.pods) not in reported
@@ -230,10 +231,10 @@ class NodeExaminer:
     def _rule(self, violation: RuleViolation) -> RejectionReason:
         """Describes a violated affinity, anti-affinity or spread rule.
 
-        `violation.exclusion` has the filter's message (`reason`) and the `rule`, which is None if a selector
-        is invalid. `violation.domain` is the node's value of the rule's topology key, or None if the node
-        lacks that label. `violation.count` is the number of pods in that domain that match the rule's pod
-        selector (`rule.scope.selector`), and `violation.pods` has the uids of the first few.
+        `violation.exclusion` is a filter's result for one rule: the filter's message (`reason`), and the
+        `rule` itself, which is None if a selector is invalid. `violation.domain` is the node's value of the
+        rule's topology key, or None if the node lacks that label. `violation.count` pods in that domain match
+        the rule's pod selector (`rule.scope.selector`), and `violation.pods` has the uids of the first few.
         """
         exclusion = violation.exclusion
         rule = violation.exclusion.rule

@@ -3,10 +3,10 @@
 `containers.py` and `spec.py` call it, and so does the validation of LimitRanges and RuntimeClasses.
 Source: Kubernetes' validateResourceRequirements and validatePodResources.
 
-FieldErrors collects the errors. Those added through `errors.lenient` are for rules that Orchestra 0.4.0 did
-not enforce. They reject a REST request. A write by a controller or through Orchestra's own gRPC API succeeds
-with a warning. `with_kubernetes_path` gives the path that Kubernetes reports for an error, where ours
-differs.
+FieldErrors collects the errors. An error added through `errors.lenient` rejects a REST request, but is only a
+warning for a write by a controller or through Orchestra's own gRPC API. That keeps compatibility with release
+0.4.0, which did not enforce those rules. `with_kubernetes_path(ours, theirs)` records the field path that
+Kubernetes reports for an error, where Orchestra's path differs.
 """
 
 from collections.abc import Mapping

@@ -2,8 +2,8 @@
 
 A probe is an ICMP echo request, so the other node's kernel replies even while its agent is busy, down or too
 old to know about probes. Most kinds of probes are also delivered to that agent, which sends a reply of its
-own. It receives them before its machine's firewall does, and so replies even if that drops pings.
-`sockets.py` sends and receives the packets that this module encodes.
+own. The agent reads probes from a packet socket, which sees them before the firewall does, so it replies even
+if the firewall drops pings. `sockets.py` sends and receives the packets that this module encodes.
 
 A node's gateway is its own address in its pod CIDR. The tunnel is the VXLAN overlay between nodes.
 

@@ -44,9 +44,10 @@ def release_code_pages() -> None:
 def take_page_faults() -> None:
     """Takes the copy-on-write faults that follow a fork now, so that they do not delay a container's start.
 
-    Parent and child share their memory until they write to it, and Python writes a reference count whenever
-    it uses an object. This copies more pages than a start needs, so it is only for idle times. Before
-    Linux 5.14 it does nothing.
+    The spawner can fork a container's process in advance. Parent and child share their memory until they
+    write to it, and Python writes a reference count whenever it uses an object. This function copies all
+    resident private writable pages, even those that would never be written, so call it only while idle.
+    Before Linux 5.14 it does nothing.
     """
     with open("/proc/self/maps", "rb") as file:
         lines = [line for line in file if b" rw-p " in line]

@@ -26,10 +26,11 @@ _REHEARSAL_S = 20.0
 _CHUNK = 1 << 20
 
 
-def reexec(program: list[str], state: str, own: set[int]) -> None:
-    """Executes another version's command line in this process. The descriptors in `own` are not passed on.
+def reexec(program: list[str], state: str, excluded_fds: set[int]) -> None:
+    """Executes `program`, another version's command line, in this process. This function never returns.
 
-    A child process first checks that the other version can read the state. This function never returns.
+    A child process first checks that the other version can read the state. The other version inherits all
+    open file descriptors except `excluded_fds`.
     Raises: OSError with the reason, and the old version then keeps running.
     """
     state_fd = syscalls.memfd_create("orchestra-spawner-state")
@@ -37,7 +38,7 @@ def reexec(program: list[str], state: str, own: set[int]) -> None:
         data = memoryview(state.encode())
         while data:
             data = data[os.write(state_fd, data[:_CHUNK]) :]
-        inherited = [fd for fd in open_descriptors() if fd not in own]
+        inherited = [fd for fd in open_descriptors() if fd not in excluded_fds]
         _rehearse([*program, "rehearse", str(state_fd)], inherited)
         for fd in inherited:
             os.set_inheritable(fd, True)
