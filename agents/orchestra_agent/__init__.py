@@ -9,8 +9,8 @@ to stay small enough for a Raspberry Pi.
 
 import sys
 
-# Importing `orchestra` installs an import hook, which finds modules that have moved under the names that they
-# had in earlier releases (see `orchestra.moved`). The spawner, the small parent process of all containers, is
-# in this package too. It runs with `python -S`, and must import nothing but the standard library.
+# Importing `orchestra` installs an import hook that keeps the old names of renamed modules importable (see
+# `orchestra.moved`). That is skipped under `python -S`, with which the agent starts the parent process of all
+# containers. That process is in this package too, and must import nothing but the standard library.
 if not sys.flags.no_site:
     import orchestra  # noqa: F401

@@ -58,9 +58,9 @@ class MasterParts:
         self.started_seconds = 0
         # The port of the master's API, once it listens.
         self.port = 0
-        # Returns whether this master was stopped gracefully and no master has led since, which means that all
-        # masters were down on purpose. The volumes of a node that has not reconnected are then not failed
-        # over to older replicas. The call returns True at most once. See `planned_stop.py`.
+        # Called when this master becomes the leader. Returns True, at most once, if its previous run ended
+        # with a graceful stop and no other master has led since. The whole cluster was then probably shut
+        # down on purpose, so a node that has not reconnected does not count as crashed (`planned_stop.py`).
         self.consume_planned_stop: Callable[[], bool] = lambda: False
         # In the parent process, it returns the tasks that are not under `supervisor`: those that run the
         # child processes and, while this master leads, the health checks and the backups.
@@ -70,7 +70,7 @@ class MasterParts:
         # Stops the master's child processes. The default does nothing.
         self.stop_children: Callable[[], Awaitable[None]] = partial(asyncio.sleep, 0)
         # Takes part in the leader election, and runs the control plane while this master leads. It is None
-        # until `splitting.load_runner` has loaded it in this process.
+        # until `load_runner` in `splitting.py` has imported the control plane's code into this process.
         self.runner: LeaderRunner | None = None
 
     def actors(self) -> Sequence[ActorStatus]:

@@ -28,24 +28,24 @@ _FOLDERS: Final = (
     "pods",
     "log",
     "images",
-    # The saved PersistentVolume objects.
+    # The node's copies of its PersistentVolume objects.
     "held",
-    # The saved objects from which the node starts without the control plane.
+    # The node's copies of its pods and their configuration, for starting without the control plane.
     "kept",
     # The manifests of static pods.
     "manifests",
     # The files of the Ingress and Gateway proxy.
     "proxy",
     "spawner",
-    # An overlay layer with the mount points that an image may lack.
+    # The lowest overlayfs layer of every container image. It supplies mount points that the image may lack.
     "mount-points",
     # The node's key and certificates, and a damaged copy of them that was set aside.
     "identity",
     "identity.damaged",
 )
 # "spawner.partial" is the temporary file for writing the node's tag (see `plan_reset`). "pause.lock" is held
-# while containers are frozen so that their volume can be copied. Agents without root can share a pod network
-# on one machine, and NETWORK_FILE has the id of the one that this agent uses.
+# while containers are paused with the cgroup freezer for a copy of their volume. An agent that runs without
+# root writes the ID of its pods' network to NETWORK_FILE, to join the same network after a restart.
 _FILES: Final = (
     "spawner.sock", "spawner.tag", "spawner.tag.copy", "spawner.log", "spawner.partial", "pause.lock",
     "agent.lock", NETWORK_FILE,

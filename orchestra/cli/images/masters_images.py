@@ -32,8 +32,8 @@ class Tag(NamedTuple):
 def masters_registry(session: Session, up_server: str = "") -> RegistryClient:
     """Returns the masters' registry, reached with the command's server and credentials.
 
-    `up_server` has the comma-separated addresses of the masters of a local cluster that `orchestra up` has
-    started. They are used instead, and need no credentials.
+    `orchestra up`, which runs a cluster on the user's own machine, passes the comma-separated addresses of
+    that cluster's masters as `up_server`. They replace the command's server, and need no credentials.
     """
     credentials = Credentials() if up_server else session.credentials
     # `check_address` returns its argument if that is HOST:PORT or unix:PATH, and raises otherwise.

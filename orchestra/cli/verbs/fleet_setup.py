@@ -55,6 +55,7 @@ def load_fleet(session: Session, words: Sequence[str] = (), roles: Sequence[str]
     else:
         hosts = parse_hosts(words) if words else ()
         given = Inventory(name="", hosts=tuple(replace(host, roles=frozenset(roles)) for host in hosts))
+    # This loads the stored inventory, and merges the given hosts into it.
     saved = SavedFleet(options.context, given, from_arguments=bool(words))
     for host in given.hosts:
         _check_settings(host)
@@ -110,13 +111,14 @@ async def backup_to_restore(session: Session) -> AsyncIterator[FleetRestore | No
     from orchestra.security.access.backup_keys import restored_keys
     from orchestra.store.replication.backups.backup import check_backup, store_in_backup
 
+    # The location is a file, a folder of backups (the newest is used), or an S3 URL (which is downloaded).
     async with local_backup(session, text=location) as file:
         await in_daemon_thread(partial(check_backup, file))
-        # Only a backup that is named as a local file has its keys beside it.
+        # --key-file defaults to FILE.keys, but only if the location is itself a local file.
         key_file = (
             Path(options.key_file or f"{file}.keys") if options.key_file or file == Path(location) else None
         )
-        # `restored_keys` checks that the key file belongs to the backup. It returns None for the backup of an
+        # `restored_keys` checks the key file against the backup's key-value data. It returns None for an
         # "open" cluster, which has neither TLS nor authentication, and so no keys.
         if restored_keys(store_in_backup(file), key_file) is None:
             raise OrchestraError(

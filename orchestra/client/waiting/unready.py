@@ -64,7 +64,7 @@ def _container_unready_reason(container: core.ContainerStatus, pod: str, probe: 
         summary = (
             f"{state.waiting.reason or termination.reason or 'Error'}, last exit code {termination.exitCode}"
         )
-        # Add a specific cause such as OOMKilled, if the summary has the waiting reason in its place.
+        # For example: "CrashLoopBackOff, last exit code 137 (OOMKilled)".
         if state.waiting.reason and termination.reason not in ("", "Error"):
             summary += f" ({termination.reason})"
         state_text = _joined(summary, termination.message)

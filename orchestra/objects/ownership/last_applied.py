@@ -4,11 +4,12 @@ Client-side apply keeps the last applied manifest in an annotation. When kubectl
 applies the object on the server's side, `applies.py` uses that manifest to hand the fields over to the new
 field manager.
 
-A `VersionForm` is one API version of the object's kind, and its *layout* is the schema for merging. `live` is
-the current object's JSON in that version. `Entries` are the object's managedFields by `Owner`: the manager,
-operation, API version and subresource of an entry. Each `ManagedEntry` has the owned fields as a `FieldSet`,
-which is nested dicts in the format FieldsV1. `fields_of` returns the fields that applying a manifest would
-own.
+A `VersionForm` describes the object's kind in one API version. `layout_in(form)` returns that version's
+schema, which says how its lists and maps are merged. `live` is the current object's JSON in that version.
+
+`Entries` are the object's managedFields by `Owner`: the manager, operation, API version and subresource of an
+entry. Each `ManagedEntry` has the owned fields as a `FieldSet`, which is nested dicts in the format FieldsV1.
+`fields_of` returns the fields that applying a manifest would own.
 """
 
 from typing import Any, Final
@@ -56,7 +57,10 @@ def _last_applied_manifest(form: VersionForm, live: dict[str, Any]) -> dict[str,
 
 
 def unchanged_fields(form: VersionForm, live: dict[str, Any]) -> FieldSet:
-    """Returns the fields that still have their last applied value. kubectl may take these without force."""
+    """Returns the fields that still have their last applied value.
+
+    `kubectl apply --server-side` gets no conflict on these fields, even without --force-conflicts.
+    """
     last = _last_applied_manifest(form, live)
     layout = layout_in(form)
     if last is None:
@@ -87,8 +91,7 @@ def take_over_client_side_fields(
     `value` is the JSON of the object after the server-side apply. Returns it and the new managed fields.
 
     The Update entry that owns the annotation is deleted, and `owner` gets those of its fields that are in the
-    last applied manifest. The rest are mostly defaults, which an applying manager should not own. kubectl
-    achieves the same with additional requests.
+    last applied manifest. The rest are mostly defaults, which an applying manager should not own.
     """
     last = _last_applied_manifest(form, live)
     if last is None:

@@ -143,8 +143,8 @@ def _merge_items(
         else:
             base = merged[at] if isinstance(merged[at], dict) else {}
             merged[at] = _merge_object(field.schema, base, item, f"{path}[{at}]")
-    # Kubernetes merges in place, so the first new items take the slots at the end of the original list that
-    # the deleted items have freed. A $setElementOrder therefore counts these new items as original ones.
+    # The second result copies a quirk of Kubernetes, which deletes and appends in the original list's own
+    # array. If a patch deletes B from [A, B] and adds C, its $setElementOrder sees [A, C] as the original.
     return _in_order(merged, changes, kept, identify), merged[: len(current)]
 
 

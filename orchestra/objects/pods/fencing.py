@@ -1,14 +1,14 @@
-"""Fencing: keeps a pod that must never run twice from being replaced while it may still be running.
+"""Fencing: keeps a StatefulSet's pod from being replaced while it may still run on an unreachable node.
 
-The agent is a node's kubelet, and the master is the control plane server to which it is connected. A lease is
-the agent's time-limited permission to run such pods.
+Otherwise two pods with the same identity would run at once. The agent is a node's kubelet, and the master is
+the control plane server to which it is connected. A lease is the agent's time-limited permission to run such
+pods. It is renewed whenever the master confirms one of the agent's heartbeats.
 
 The StatefulSet controller gives its pods the annotation AT_MOST_ONE, which has one of three values:
 
-- "true": the pod runs only while its node's agent holds a lease, which each heartbeat that the master
-  confirms renews. When the lease expires, the agent stops the pod. The master replaces the pod only after
-  that. It counts the lease's duration from the moment at which it lost the node (the agent's connection
-  closed), which is later than the last renewal, and allows for clock drift.
+- "true": the pod runs only while its node's agent holds a lease. When the lease expires, the agent stops the
+  pod. After the agent's connection has closed, the master waits for a whole lease duration plus a margin
+  (`safe_after_ns`) before it replaces the pod. By then the lease has certainly expired.
 - "pinned": the pod's data is on one node, so it could not run elsewhere. It needs no lease, and keeps running
   without masters. It is replaced only after its agent has reported that it has terminated.
 - "false": the pod is not fenced.

@@ -127,6 +127,7 @@ class ServiceStrategy(Strategy[core.Service]):
     def prepare_update(self, new: core.Service, old: core.Service, now_ns: int) -> None:
         """Keeps the allocated values that an update omits, and drops those that the new type cannot have.
 
+        The allocated values are the cluster IPs, the IP families, the node ports and healthCheckNodePort.
         Source: Kubernetes' patchAllocatedValues and dropTypeDependentFields.
         """
         keep_addresses(new.spec, old.spec)
@@ -260,10 +261,10 @@ def _keep_load_balancer(new: core.Service, old: core.Service) -> None:
 
 
 def _keep_node_ports(new: core.ServiceSpec, old: core.ServiceSpec) -> None:
-    """Keeps the node ports that an update omits, and clears the fields that the new spec cannot have.
+    """Keeps the node ports that an update omits.
 
-    These are the node ports and externalTrafficPolicy. They are not cleared if the update gives them new
-    values.
+    If the update changes the Service so that it cannot have node ports or an externalTrafficPolicy, their old
+    values are cleared. Values that the update itself has changed are left as they are.
     """
     had_node_ports = old.type in NODE_PORT_TYPES
     has_node_ports = new.type in NODE_PORT_TYPES

@@ -3,9 +3,9 @@
 `orchestra.objects.generic.validation` checks the metadata of every object with it, and the validation of
 specific kinds calls it for selectors and templates. Source: Kubernetes' apimachinery/pkg/api/validation.
 
-`FieldErrors` collects the errors, each with a field path. A *lenient* error breaks a rule that Orchestra
-0.4.0 did not enforce. It rejects a write through the Kubernetes REST API, and any write of a custom resource.
-A write of a built-in kind through Orchestra's own gRPC API succeeds with a warning.
+`FieldErrors` collects the errors, each with a field path. `errors.lenient` is for rules that were added after
+Orchestra 0.4.0. Breaking such a rule is only a warning if a built-in kind is written through Orchestra's own
+gRPC API. It is an error through the Kubernetes REST API, and always for a custom resource.
 
 Orchestra's field paths lead to the offending value, so that the command line can show its line in a manifest.
 Where Kubernetes reports another path, `with_kubernetes_path` records that one for REST clients.

@@ -1,4 +1,4 @@
-"""The interface between access control and a master's servers and handlers.
+"""The interface between access control and the servers and handlers of a master (a control plane server).
 
 A server gives each of its methods an `AccessRule`, which returns the rights that a request needs. A right is
 a permission such as "get this pod", expressed as `Attributes`. The Gate (`filters/gate.py`), through which
@@ -62,12 +62,18 @@ class Caller:
 
     @property
     def actor(self) -> User:
-        """The authenticated user, before impersonation. For a forwarded call it is the forwarding master."""
+        """The authenticated user, before impersonation.
+
+        A master that forwards a call to another master impersonates the client, so it is the actor there.
+        """
         return UNSECURED
 
     @property
     def credential(self) -> str:
-        """The ID of the cluster's record of the token or certificate that authenticated `user`, or ""."""
+        """The ID of the stored `Credential` that authenticated `user`, or "" if none did.
+
+        The cluster stores a `Credential` for the token or certificate of a node or user, or for a join token.
+        """
         return ""
 
     @property
@@ -86,7 +92,7 @@ class Caller:
         """
 
     def count_stream(self) -> Callable[[], None]:
-        """Counts a watch or a stream within this call against the caller's limit. Raises: TooManyRequests.
+        """Counts a stream against the limit on a user's open watches and streams. Raises: TooManyRequests.
 
         Returns the function to call when that stream ends.
         """

@@ -115,10 +115,10 @@ class FamilyRanges:
 
     @property
     def firewall_test_address(self) -> Ip:
-        """The address to which `routing/firewall.py` sends a test packet from a pod to the node.
+        """An unused address, for testing whether the machine's firewall lets pods reach the node's DNS.
 
-        The node's nftables rules translate it to the gateway with DNAT, as they do for a pod's DNS queries.
-        So a firewall treats the packet like a DNS query.
+        `routing/firewall.py` sends a packet to it from a test pod. The node's nftables rules translate it to
+        the gateway with DNAT. They do the same to real DNS queries, so the firewall treats both alike.
         """
         return self.node_cidr[0]
 
@@ -154,9 +154,9 @@ class NetworkLayout:
 
     @property
     def loopback_nodes(self) -> IpNetwork | None:
-        """The /24 on loopback in which `orchestra up` puts its nodes, or None if this node is not in one.
+        """The /24 with the addresses of all nodes of a cluster from `orchestra up`, or None for other nodes.
 
-        Pods can reach these addresses, unlike the machine's 127.0.0.1.
+        Those nodes run on one machine, and each has its own loopback address. Pods can reach these addresses.
         """
         # Addresses in 127.0.0.0/24 belong to the machine, not to `orchestra up`.
         if self.address.version == 6 or not self.address.is_loopback or self.address.packed[1:3] == b"\0\0":
@@ -167,7 +167,8 @@ class NetworkLayout:
     def loopback_ranges(self) -> list[IpNetwork]:
         """The loopback ranges that pods route to their node, instead of to their own loopback device.
 
-        They are `loopback_nodes` and LOCAL_API_HOST, the address of an API server on this machine's loopback.
+        They are `loopback_nodes` and LOCAL_API_HOST (127.77.255.1). An API server on 127.0.0.1 listens on
+        that address too, because in a pod 127.0.0.1 is the pod itself.
         """
         if self.address.version == 6 or not self.address.is_loopback:
             return []

@@ -65,7 +65,10 @@ def phase_of(state: PodState) -> str:
 
 
 def is_preparing(state: PodState) -> bool:
-    """Whether the pod is in its first start, without a failure. `reporting.py` then delays its status."""
+    """Whether the pod is still Pending, and so far no step has failed and no container has exited.
+
+    `pods/reporting.py` waits a moment before it reports such a status.
+    """
     return (
         phase_of(state) == "Pending"
         and state.stage in (Stage.OPENING, Stage.RUNNING)
@@ -328,8 +331,10 @@ def _add_conditions(
     if state.failure is not None and is_eviction(*state.failure):
         add_condition("DisruptionTarget", True, "TerminationByKubelet")
         status.conditions[-1].message = state.failure[1]
-    # PENDING and IN_PROGRESS are the types of the conditions of an in-place resize. `resize_generation` is
-    # the generation of the pod that requested the resize, and `resize_error` is why its last attempt failed.
+    # PENDING and IN_PROGRESS are the condition types PodResizePending and PodResizeInProgress.
+    # `resize_condition` is set while the node has no room for a resize. Its type is PENDING, except in state
+    # that release 0.5.0 has saved. `resize_generation` is the generation of the pod that requested the
+    # resize, and `resize_error` is why its last attempt failed.
     if status.phase not in FINISHED and state.resize_condition is not None:
         resize_type, reason, message = state.resize_condition
         if resize_type == PENDING:

@@ -1,8 +1,8 @@
 """Tracks the ServiceAccount tokens of all pods on a node, so that they can be renewed or stopped together.
 
-`pod_tokens.py` fetches and writes the tokens of one pod. The master also sends a first token along with a new
-pod, which saves a request. This module keeps each such *offered* token until the task that runs its pod takes
-it.
+`pod_tokens.py` fetches and writes the tokens of one pod. The master (control plane server) also sends a first
+token along with a new pod, which saves a request. This module keeps each such *offered* token until the task
+that runs its pod takes it.
 """
 
 from typing import Final, Protocol
@@ -29,8 +29,8 @@ class NodeTokens:
     """The tokens of all pods of the node.
 
     `identity` has the node's credentials and its connection to a master, or is None for a node without
-    masters, as in tests. `identity.state` has the certificate authorities and the masters that the node
-    knows. After it has changed, tokens are fetched again.
+    masters, as in tests. `identity.state` is an immutable record that includes the cluster's certificate
+    authorities and the masters' addresses. Whenever that record changes, all tokens count as outdated.
     """
 
     def __init__(self, identity: NodeIdentity | None = None) -> None:

@@ -40,7 +40,9 @@ class GoTemplate:
             ) from None
 
     def fill(self, data: Any, steps: int = STEPS_MAX) -> str:
-        """Returns the template's output for `data`. Invalid UTF-8 in it is decoded with "surrogateescape".
+        """Returns the template's output for `data`.
+
+        Output bytes that are not valid UTF-8 appear as surrogates, so encode it with "surrogateescape".
 
         Raises: OrchestraError if the template does not fit the data, or takes more than `steps` steps.
         """

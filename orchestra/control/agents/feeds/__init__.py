@@ -6,6 +6,6 @@ other state of the leader, and puts updates into the send queues of the agents t
 Start with `dispatcher`, the main feed: it sends pods, Services and EndpointSlices. It also drives the feeds
 for the objects that must reach a node before its pod: `config` (ConfigMaps and Secrets), `policies`
 (NetworkPolicies) and `volumes`. `drains` and `drain_notifier` let a terminating pod stop once no node routes
-new connections to it. `receipts` computes a digest of each node's pods, by which a new leader avoids sending
-unchanged pods again.
+new connections to it. `receipts` gives each agent a digest of its pods' resource versions. If that digest
+still matches when the agent reconnects, the leader does not send it the pods again.
 """

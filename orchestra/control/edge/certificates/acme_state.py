@@ -68,7 +68,7 @@ class RecordStore(Mapping[str, StateRecord]):
     def __getitem__(self, key: str) -> StateRecord:
         record = self._records[key]
         now = self.now()
-        # `since` is when a record was written, and `keep` (in `write`) is when it expires.
+        # `since` is the Unix time at which the record was written.
         if record.since > now + _SLACK_SECONDS:
             # Move all of the record's times back, so that it dates from now. Its back-off would otherwise
             # last until the clock has caught up.
@@ -96,8 +96,8 @@ class RecordStore(Mapping[str, StateRecord]):
     async def write(self, changes: RecordChanges) -> None:
         """Applies the changes in memory before its first `await`, and returns once they are stored.
 
-        `changes` maps each key to its new record, or to None to delete it. This also deletes records that
-        have expired. Raises: Unavailable, DeadlineExceeded.
+        `changes` maps each key to its new record, or to None to delete it. This also deletes records whose
+        expiry time, the field `keep`, has passed. Raises: Unavailable, DeadlineExceeded.
         """
         if not changes:
             return

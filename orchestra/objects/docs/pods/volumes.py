@@ -20,6 +20,7 @@ VOLUME_DOCS: Mapping[str, Mapping[str, str]] = {
         "own mounts to the node.",
         "name": "The volume's name.",
         "readOnly": "Whether the mount is read-only.",
+        # Orchestra can run a container without an image, on the node's own files.
         "recursiveReadOnly": "Enabled or IfPossible makes the mounts below a read-only mount read-only too. "
         "In a container without an image, they always are.",
         "subPath": "A path in the volume to mount instead of its root. A file that is mounted this way does "

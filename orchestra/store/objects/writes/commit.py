@@ -7,7 +7,7 @@ reservations: its node ports, IP addresses and quota usage.
 A `ReservationSet` has the reservations of one write:
 
 - `acquired`: the further keys that it writes, such as that of a node port or of a charged ResourceQuota.
-- `released`: the operations that need no comparison, mostly deletions of the keys of earlier reservations.
+- `released`: further operations, which add no comparison. Most delete a key, as when a node port is freed.
 - `preconditions`: further comparisons that must hold.
 
 From those it derives `keys` (the acquired keys), `compare` (the preconditions, and that the acquired keys are
@@ -42,8 +42,8 @@ from orchestra.store.objects.guarded_store import CommitResult, GuardedStore
 from orchestra.store.objects.lists.lister import ObjectLister
 from orchestra.store.objects.reservations import ReservationSet
 
-# Negative placeholder revisions for pending writes. The counter is global so that each is used only once,
-# because all stores of a process share the decoder's cache, which is keyed by revision.
+# Negative placeholder revisions for pending writes. Decoded objects are cached by revision in one cache for
+# the whole process, so the counter is global: no placeholder may be used twice.
 _PLACEHOLDER_REVISIONS: Final = count(-1, -1)
 
 # An Event is kept for EVENT_TTL_SECONDS, and up to LEASE_SHARING_SECONDS longer.

@@ -47,11 +47,11 @@ class AutoscalerHistory:
     # The recommendations that may still be the highest of a window, and those that may be the lowest.
     highs: Series = ()
     lows: Series = ()
-    # Like `lows`, without the drops that may be only temporary: those seen in brief measurements, or while
-    # some pods were too new to be counted. The stabilization window for scaling up uses this series.
+    # Like `lows`, without the drops that were recorded with `may_be_low` (see `with_recommendation`). The
+    # stabilization window for scaling up uses this series.
     lasting_lows: Series = ()
-    # Like `highs`, for the replicas that the load needs if pods with brief measurements count as idle.
-    # `behavior.py` limits a scale-up by these numbers, so that repeated spikes do not each add more replicas.
+    # Like `highs`, for the argument `sustained` of `with_recommendation`. `behavior.py` limits a scale-up by
+    # these numbers, so that repeated CPU spikes do not each add more replicas.
     sustained: Series = ()
     # The replicas that the autoscaler has added, and as negative numbers those that it has removed.
     changes: Series = ()
@@ -85,9 +85,13 @@ class AutoscalerHistory:
     ) -> "AutoscalerHistory":
         """Returns the history with a recommendation added.
 
-        `wanted` is the recommendation. `allowed` is `wanted` capped by the limits on scaling up.
-        `sustained` is the replicas that the load needs if pods with brief measurements count as idle.
-        `may_be_low` means that the measurements may show less than the lasting load.
+        Args:
+            wanted: the recommendation.
+            allowed: `wanted`, capped by how far the autoscaler may scale up in this decision.
+            sustained: a recommendation that ignores spikes. It is computed with a CPU usage of 0 in place of
+                each brief measurement.
+            may_be_low: whether `wanted` may be too low, because a measurement was brief, or because a pod was
+                left out that began to serve only after the other pods' measurements had started.
         """
         lasting = self.lasting_lows
         # Kubernetes measures over longer periods, in which a short pause in the load hardly shows. So here,

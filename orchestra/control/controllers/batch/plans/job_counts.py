@@ -10,11 +10,14 @@ function `plan` in `jobs.py` of this folder. Counting a pod that has ended takes
 Between any two writes, the pod and the status show which step is next. The successes of an Indexed Job need
 no uids, because adding an index to status.completedIndexes twice does no harm.
 
-A `PodEnding` is a pod that has ended, with a verdict on how it counts: as a success, not at all, or by an
-action of the Job's podFailurePolicy. `counts_as_failed` is true for the actions Count, FailIndex and FailJob,
-but not for Ignore. Its `failures` are the numbers of counted and of ignored failures of the pod's completion
-index, including this pod. `earlier_failures` returns the same pair without the pod itself. `Indexes` is a set
-of completion indexes, and its method `below` returns those that are less than a limit.
+A `PodEnding` is a pod that has ended. Its `verdict` is SUCCESS, STOPPED (the Job itself has deleted the pod,
+which is not counted), or for a failed pod an action of podFailurePolicy: COUNT, FAIL_INDEX, FAIL_JOB or
+IGNORE. `counts_as_failed` is true for the first three actions.
+
+With backoffLimitPerIndex, a pod's annotations say how often its completion index has failed before.
+`earlier_failures` reads them as the pair (counted, ignored). `PodEnding.failures` adds the pod's own failure.
+
+`Indexes` is a set of completion indexes, and its method `below` returns those that are less than a limit.
 """
 
 from collections.abc import Mapping, Sequence
@@ -109,7 +112,10 @@ def _is_last_try(job: batch.Job, ending: PodEnding) -> bool:
 def _failures_awaiting_retry(
     job: batch.Job, pods: Sequence[core.Pod], indexed_endings: Sequence[tuple[int, PodEnding]]
 ) -> dict[int, PodEnding]:
-    """Returns the last failure of each index, unless a running pod has taken over its failure counts."""
+    """Returns the last failed pod of each index that has no replacement pod yet.
+
+    A replacement is a pod of the same index whose annotations already include that failure.
+    """
     last = {
         index: ending
         for index, ending in sorted(indexed_endings, key=lambda pair: pair[1].failures)
