@@ -28,8 +28,8 @@ async def _can_i(session: Session) -> int:
     resource, _, name = (word, "", "") if word.startswith("/") else word.partition("/")
     namespace = session.namespace
     if (kind := await _resolve_kind(session, resource)) is not None:
-        # RBAC names a resource as PLURAL.GROUP (`.resource`), with the API group that the user typed. A
-        # "view" serves a kind under another group or version, as events.k8s.io does for core Events.
+        # RBAC needs PLURAL.GROUP, which is `.resource`. If the user typed an alternative group or version of
+        # a built-in kind, as in `events.events.k8s.io`, `view_named` returns the resource of that group.
         resource = (view_named(resource) or kind).resource
         if not kind.namespaced:
             # A request for a Namespace counts as a request within that namespace.

@@ -4,15 +4,17 @@ The publisher (`publisher.py`) has the cluster's state for all callers. This mod
 caller's permissions and request, and sends the differences from what the caller has already received.
 
 The overview has a summary and three lists: nodes, applications (top-level workloads, or pods without one),
-and volume claims. A "card" describes one item of a list, and a "window" is the requested page of a list. A
-"site" is an Ingress, a Gateway, an HTTPRoute, a GRPCRoute or a Service. A "finding" is a problem that
-`orchestra doctor` reports. The state BAD means that an object needs attention, and BUSY that it is making
-progress or has a warning. The publisher's `machines` has the findings about nodes and volumes, and the nodes'
-total capacity.
+and volume claims. A "card" describes one item of a list, and a "window" is the requested page of a list. The
+state BAD means that an object needs attention, and BUSY that it is making progress or has a warning.
 
-The publisher's `index` has an `EntryList` for each list. An "entry" has the pods of one item, their `counts`
-by state, and the item's `health`: its state and a short `status` text. An EntryList's `order` has the sort
-keys of its entries, each of which ends with the item's name.
+The summary includes problems. Some come from "findings", the faults that `orchestra doctor` reports:
+`publisher.machines` has those about nodes and volumes, and also the nodes' total allocatable resources.
+Others come from periodic checks of whether requests can get through each Ingress, Gateway, HTTPRoute,
+GRPCRoute and Service. The code calls an object of these five kinds a "site".
+
+The publisher's `index` has an `EntryList` for each list, with an "entry" for each item. An entry has the
+item's `health` (its state and a short `status` text), the `pods` of a node or an application, and their
+`counts` by state. An EntryList's `order` has the entries' sort keys, each of which ends with the item's name.
 
 `Attributes` describes a request for authorization, by its verb, API group, resource and namespace.
 """
@@ -85,8 +87,8 @@ async def overview(
     sees_all_pods = await permissions.may_list(kinds.POD)
     # MEMBERS is the permission to list the masters (the control plane servers).
     sees_masters = await permissions.has(MEMBERS)
-    # The resources that the checks so far have denied, which the summary names. This is read before the check
-    # for Gateways, so that they are never named: most clusters have none.
+    # The summary tells the caller which resources it omits: those that the checks above have denied. Gateways
+    # are checked only afterwards, so that they are not reported as omitted. Most clusters have none anyway.
     hidden = permissions.hidden
     routing = Attributes("list", GATEWAYS, "gateways"), Attributes("list", GATEWAYS, "httproutes", namespace)
     sees_gateways = all([await permissions.has(each) for each in routing])

@@ -37,8 +37,8 @@ class ScaleUpPlanner:
         self._model = model
         self._plan = plan
         self._daemons = [
-            # Each tells on which nodes a DaemonSet runs, and builds its pods. The revision is the template's
-            # hash, which does not matter for simulated pods.
+            # A DaemonSetGeneration builds the pods of one DaemonSet, and checks on which nodes they may
+            # start. `revision` is the pod template's hash, which does not matter for simulated pods.
             DaemonSetGeneration(each, revision="")
             for each in cluster.daemon_sets
             if not each.metadata.HasField("deletionTimestamp")
@@ -83,8 +83,8 @@ class ScaleUpPlanner:
         schedulable = [node for node in nodes if is_usable(node) and not node.spec.unschedulable]
         schedulable.sort(key=lambda node: node.metadata.creationTimestamp.seconds)
         self._newest[shape.name] = name_of(schedulable[-1]) if schedulable else ""
-        # `coming` counts the ordered nodes that are not usable yet. The newcomers among them have registered,
-        # and so are in `nodes` too.
+        # `record.coming` counts the ordered nodes that are not usable yet. `newcomers` returns those of them
+        # that already have a Node object. They are in `nodes` too, and must not be counted twice.
         coming = min(record.coming, shape.max_nodes)
         self._sizes[shape.name] = len(nodes) + max(0, coming - len(record.newcomers(nodes)))
         for _ in range(coming):
@@ -148,8 +148,8 @@ class ScaleUpPlanner:
     def _why_ordering_is_futile(self, shape: NodeShape, pod: core.Pod) -> str:
         """Returns a reason if the shape's newest node is idle, yet rejects a pod that fits a simulated node.
 
-        Real nodes then differ from the simulated nodes, so ordering more would not help. The idle node is
-        kept as evidence, since otherwise it would be removed and ordered again endlessly.
+        Real nodes then differ from the simulated nodes, so ordering more would not help. The idle node must
+        not be scaled down: without it this check would pass, and the next plan would order such a node again.
         """
         model = self._model
         name = self._newest[shape.name]
@@ -205,7 +205,7 @@ class ScaleUpPlanner:
 
 
 def _needs_node(pod: core.Pod) -> bool:
-    """Whether the default scheduler still has to find a node for the pod. A preempting pod has one."""
+    """Whether the default scheduler still has to find a node for the pod, and has not nominated one."""
     return is_for_this_scheduler(pod.spec) and not is_deleting(pod) and not pod.status.nominatedNodeName
 
 

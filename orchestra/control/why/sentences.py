@@ -21,9 +21,8 @@ def describe_nearest_node(answer: SchedulingExplanation) -> str:
     if not answer.nodes or not answer.nodes[0].reasons:
         return ""
     node = answer.nodes[0]
-    # For each resource that the pod requests and the node lacks, tell what the workload's running pods really
-    # use. A reason's `key` is then the resource's name, and `asked` is the requested amount. `answer.uses`
-    # has the measured usage by resource.
+    # If the node has too little of a resource, add how much of it the workload's running pods really use.
+    # Only such a reason has a nonzero `asked` (the pod's request), and its `key` is the resource name.
     usages = [answer.uses[each.key].text for each in node.reasons if each.asked and each.key in answer.uses]
     return ", and ".join([nearest_text(node.name, node.reasons), *usages])
 
@@ -41,9 +40,9 @@ def describe_advice(answer: SchedulingExplanation, advice: Advice, namespace: st
     else:
         effect = f"{outcome.placed} of {replicas} pods have a node"
     subject = answer.subject
-    # An `edit` of the pod template starts a rollout if the workload has rolling updates (`rolls`). Its pods
-    # of the current template (`subject.placed`) and of older ones (`outdated`) take up room until they are
-    # replaced. The simulation includes that, and the sentence says so.
+    # A change with an `edit` alters the pod template. If the workload has rolling updates (`rolls`) and pods
+    # already (`placed` or `outdated`), these occupy their nodes until the rollout replaces them. The
+    # simulation has allowed for that.
     if subject.rolls and (subject.placed or subject.outdated) and any(each.edit for each in advice.changes):
         effect += ", also during the rollout"
     victims = [name for each in outcome.placements for name in each.victims]

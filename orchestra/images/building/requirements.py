@@ -1,8 +1,10 @@
 """Reads pip's requirements files for `packages.py`, which installs Python packages into a container image.
 
-It finds the local files that they refer to, which are part of the cache key of an installation. A file is
-represented there by its `fingerprint`, a value that changes whenever the file does. This module also
-re-encodes files that pip would misread, such as those that PowerShell has saved in UTF-16.
+It finds the local files that they refer to, such as wheels, so that a change of one invalidates the cached
+installation. `fingerprint` takes a list of file entries (a path in the image, the local path, and its `stat`
+result), and returns a value that changes whenever one of the files does.
+
+This module also re-encodes files that pip would misread, such as those that PowerShell has saved in UTF-16.
 """
 
 import os
@@ -51,12 +53,11 @@ def inputs_of(file: Path, start: Path, seen: set[Path]) -> Iterator[object]:
         if option in _INCLUDES and os.path.isfile(path):
             yield from inputs_of(path, start, seen)
         elif option in _LINKS and os.path.isdir(path):
-            # An entry describes a file to copy into an image. Only the fingerprint matters here, so the path
-            # in the image is "", and no file is ignored.
+            # List all files in the folder. They are not copied into the image, so their path there is "".
             found_there = entries_of(path, "", ignores=False)
             yield fingerprint([each for each in found_there if each.name.endswith((".whl", ".gz", ".zip"))])
         elif os.path.isfile(path):
-            # This builds the entry of a single file. Its executable bit makes no difference here.
+            # `executable_entry` is just a way to get one file's entry. The file need not be executable.
             yield fingerprint([executable_entry("", path)])
 
 

@@ -26,7 +26,8 @@ class Finding:
     fix: str = ""
     # Whether the fix takes effect only at the next boot.
     needs_reboot: bool = False
-    # For a finding about a workload, or a host name that the cluster serves: its chain of causes, as lines.
+    # Lines of further explanation, such as the diagnosis of a failing workload with its pods' Events and
+    # logs.
     details: tuple[str, ...] = ()
 
     def __str__(self) -> str:

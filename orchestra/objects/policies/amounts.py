@@ -39,7 +39,8 @@ def _quantity(name: str, amount: int) -> Quantity:
 def in_shortest_format(amount: Quantity) -> Quantity:
     """Returns the amount in binary format (Mi, Gi) if that is exact and shorter, and otherwise in decimal.
 
-    A sum has the format of its first nonzero term, so without this its text would depend on the terms' order.
+    This is for sums, which inherit the format of their first nonzero term: 1Gi + 1G is binary, but 1G + 1Gi
+    is decimal. After this function, equal amounts always print the same.
     """
     decimal = Quantity(amount.nanos)
     binary = quantity_of_bytes(amount.value())

@@ -80,7 +80,7 @@ def service_account_user(namespace: str, name: str) -> User:
 
 
 class Attributes(NamedTuple):
-    """The action that a request asks for. Orchestra also calls it a right: what a caller needs to hold.
+    """The action that a request asks for, and for which the caller needs permission.
 
     The first three fields identify the type of action, so `[:3]` compares two actions without their objects.
     """

@@ -11,15 +11,18 @@ A *pull* takes these steps:
 1. The agent sends `pull` (the image name), `masters` and `tls_files` (how to reach the masters' built-in
    registry, which is asked first for a name without a host), `registries` (the path of the file with
    mirrors), `secrets` (the content of each pull secret, by its hash, called its digest), `known` (the id of
-   the local image of that name), and two flags. `only_masters` forbids other registries. `only_folders` also
-   forbids them, and accepts only a *pushed folder*: an image of `orchestra push` without a base image, which
-   runs on the node's own files.
+   the local image of that name), and two flags, `only_masters` and `only_folders`. Either flag restricts the
+   pull to the masters' registry.
 2. The puller resolves the name, and replies with the image's `id` and its `parts`: the names of its files
    and folders in the store. If the registry shows that `known` is still current, `parts` is empty and the
-   pull ends. If one of the flags is set and the masters have no acceptable image, there is no `id`. With
-   `only_folders`, `unanswered` has the error if the masters could not be asked.
+   pull ends. If the pull is restricted to the masters and they lack the image, the reply has no `id`.
 3. If the agent lacks the image, it protects the parts from garbage collection, and sends `peers`: the URLs of
    other nodes that have the layers. The puller downloads the layers, and sends `progress` meanwhile.
+
+A *pushed folder* is an image that `orchestra push` has built without a base image. It contains only /app, and
+its containers get all other files from the node's root file system. A node without Linux namespaces can run
+no other images, so it sets `only_folders`, which treats all others as missing. With that flag, a failure to
+ask the masters is reported in the key `unanswered` instead of `error`.
 
 A *flatten* job merges the layer directories in `flatten` into one tree. It puts that into the folder named
 `key`, in the store's directory `flat`.
@@ -150,7 +153,7 @@ class JobRunner:
                         raise
                     _reply(job, unanswered=str(error))
                     return
-                # The label BASE has the value NODE on a pushed folder.
+                # This image label, orchestra.dev/base=node, identifies a pushed folder.
                 if plan and (
                     not request["only_folders"] or plan.config.labels.get(labels.BASE) == labels.NODE
                 ):
@@ -216,8 +219,8 @@ class JobRunner:
     def _write_record(self, plan: PullPlan, top: Path) -> None:
         """Fills the staged record folder of an image, which is the parent of `top`.
 
-        It writes the image's metadata file. `top` is created only if the image needs an extra top layer that
-        corrects the metadata of directories.
+        It writes the image's metadata file. It creates `top`, an extra top layer, if overlayfs would show a
+        directory wrongly: for example, a layer that lists tmp/x but not tmp would hide the real mode of /tmp.
         """
         stack = [stacks.read_layer(self._layout.layers / layer.key) for layer in plan.layers]
         layers = [layer.files for layer in stack]
@@ -259,7 +262,7 @@ def _report_resolved(job: int, plan: PullPlan, source: PullSource) -> None:
     """Reports to the agent which image the name has resolved to: step 2 of a pull.
 
     `key` is the name of the image's record folder. `secret` is the digest of the pull secret that was used.
-    `base` is "node" for an image that runs on top of the node's own files.
+    `base` is "node" for a pushed folder.
     """
     _reply(
         job,

@@ -4,9 +4,10 @@ The agent is the node's daemon, like the kubelet. The masters are the control pl
 leader, runs the controllers, and the others are followers. A session is the agent's long-lived stream to a
 master. `master_session.py` runs it and writes this state, and other parts of the agent wait for changes.
 
-The lease protects pods that must never run twice, such as those of StatefulSets. Each heartbeat that the
-leader acknowledges renews it. The node stops those pods before its lease ends, and the leader does not
-replace them until the lease has ended. It is not a Kubernetes Lease object.
+The lease keeps a pod from running on a disconnected node while its replacement runs elsewhere. It applies to
+pods with the annotation `orchestra.dev/at-most-one: "true"`, which the StatefulSet controller sets. Each
+heartbeat that the leader acknowledges renews the lease. The node stops those pods before its lease ends, and
+the leader does not replace them until it has ended. It is not a Kubernetes Lease object.
 
 All times are by CLOCK_BOOTTIME, which counts during a suspend and cannot be set.
 """
@@ -37,16 +38,16 @@ class Registration:
         self.master = ""
         # The addresses of all masters, as that master has sent them.
         self.masters: tuple[str, ...] = ()
-        # Whether that master implements the RPC `Attend`. With that call, the parent process of the
-        # containers reports that the agent has died but its pods still run (see `death_notice.py`).
+        # Whether that master implements the RPC `Attend`. If the agent dies, a helper process on the node
+        # calls it, so that the master waits for a new agent instead of replacing the pods.
         self.supports_attend = False
         # How many sessions masters have accepted. This reveals a new session even if `master` stays the same,
         # as it does when a follower relays the session and the leader changes.
         self.sessions = 0
-        # Another agent has registered under this node's name. That agent may be dead.
+        # Whether the agent was refused because another agent, possibly dead, is registered under its name.
         self.taken = False
-        # That other agent is certainly alive, so the name belongs to it. This agent then stops its own pods,
-        # except for static pods.
+        # Whether the master has also heard from that other agent since this one first asked for the name. Two
+        # machines then use one name, and this agent stops its own pods, except for static pods.
         self.displaced = False
         # The duration of a lease.
         self.lease_ns = 0

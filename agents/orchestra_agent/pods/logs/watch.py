@@ -10,7 +10,7 @@ from pathlib import Path
 from orchestra_agent.node.folder_watch import FolderWatch
 
 # The polling interval, which doubles up to the maximum while nothing is written. Polling is needed because
-# inotify may be unavailable, and because a container's exit becomes known a moment after its last write.
+# inotify may be unavailable, and because the caller has to check regularly whether the container has exited.
 _RECHECK_S = 0.01
 _RECHECK_MAX_S = 0.25
 

@@ -63,11 +63,13 @@ def why_unsafe(command: CopyCommand, catalog: VolumeCatalog, node: str) -> str:
         return OUTDATED_MESSAGE
     is_on_hold = volumes.HOLD in volume.metadata.annotations
     removes_data = command.verb == CopyCommand.RETIRE or volumes.DATA_FOLDER in command.folders
+    # `node_of` is the node in the volume's nodeAffinity, which has the live data.
     if removes_data and volumes.node_of(volume) == node:
         return "the volume's data is on this node"
     if command.verb == CopyCommand.INSTALL and not is_on_hold:
         return "the volume is not on hold"
-    # The last step of a move or a restore sends or replaces the data, and must not miss any write of a pod.
+    # A move to another node, or a restore of older data, ends by sending or replacing `data` while the volume
+    # is on hold. If a pod still ran at that step, its later writes would be lost.
     is_last_step = is_on_hold and (
         command.verb == CopyCommand.INSTALL or command.source == volumes.DATA_FOLDER
     )
@@ -144,7 +146,7 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
     command = CopyCommand.FromString(encoded)
     catalog = context.volumes
     settings = context.settings
-    # COPY_FOLDER is the folder in a volume's home with the last complete copy of the data.
+    # Such a command copies the live data to another node's folder COPY_FOLDER, as a replica or for a move.
     if (command.source, command.target) == (volumes.DATA_FOLDER, COPY_FOLDER):
         await _until_stopped(catalog, command.volume)
     await _until_safe(command, catalog, node=settings.name)

@@ -7,8 +7,8 @@ the live data that pods mount, and the others have copies and snapshots. The ver
     SEND, RECEIVE   the two ends of a transfer of the folder `source` to another node
     COPY            both ends on this node
     EXPORT, IMPORT  send a folder to a backup, and receive it from one
-    INSTALL         make `source` the data folder, and rename the old one to `target`; only once for each
-                    `task`, which is the id of a move or a restore
+    INSTALL         make `source` the data folder, and rename the old one to `target`. A retry of a
+                    finished INSTALL, which has the same id in `task`, changes nothing.
     RETIRE          rename the data folder to `target`
     REMOVE          remove `folders`
     CHECK, LOOK     fail if the data folder is missing, or report whether it exists
@@ -17,8 +17,8 @@ A transfer is a stream of messages called "frames". It is received into a folder
 then becomes the command's `target`. `home.hashes` is the file with a folder's cached block hashes, by which a
 transfer skips unchanged blocks.
 
-In the result of INSTALL, RETIRE and REMOVE, `kept` means that the `target` folder exists, and in that of LOOK
-that the data folder exists. `removed` means that REMOVE has found something to remove.
+A `CopyResult` has two flags. `kept` tells whether a folder exists after the command: `target` for INSTALL,
+RETIRE and REMOVE, and the data folder for LOOK. `removed` tells whether REMOVE found anything to remove.
 """
 
 import contextlib
@@ -58,7 +58,8 @@ def run_command(
             case CopyCommand.SEND:
                 return _send(command, home, frames, pause)
             case CopyCommand.EXPORT:
-                # A backup has no peer on the other side: EXPORT records the frames, and IMPORT replays them.
+                # A backup stores the sender's frames. No receiver answers them, so `recording` simulates the
+                # answers. On IMPORT no sender reads the receiver's answers, so `replaying` drops them.
                 return _send(command, home, frames.recording(), pause)
             case CopyCommand.IMPORT:
                 home.drop_draft()

@@ -3,8 +3,10 @@
 The leader (the master that runs the controllers) starts it, in `acme_client.py`. It is a separate process
 because the library blocks, and its memory would otherwise stay in the master. Each line of input is JSON: the
 name of a method of `AcmeSession`, and its arguments. Each line of output has the method's `result`, or the
-fields of an `acme_client.AcmeError`. The ACME server is also called the authority. In error messages it is
-"it": the leader puts the server's name in front.
+fields of an `acme_client.AcmeError`.
+
+The ACME server is also called the authority. Error messages such as "it refuses its own nonces" refer to this
+server, whose name the leader adds.
 """
 
 import contextlib
@@ -140,7 +142,7 @@ def _order_failure(order: messages.Order) -> OrderFailed:
 def _authorization_failure(authorization: messages.Authorization) -> OrderFailed:
     """The failure of an order whose authorization has ended without a failed validation, as by expiring.
 
-    The host is not to blame, so a new order may follow soon.
+    The error's `hosts` is empty, so that the leader starts no back-off for the host name.
     """
     host = authorization.identifier.value
     return OrderFailed(f"the authorization of {host:.253} has the status {authorization.status.name!r}")
@@ -192,8 +194,8 @@ class AcmeSession:
         if status in _ACCOUNT_CLOSED:
             raise OrderFailed(f"the account is {status}: {_NEW_ACCOUNT_ADVICE}")
         self.net.account = messages.RegistrationResource(body=found, uri=url)
-        # Status 200 means that the account existed. Let's Encrypt does not store email addresses, so there
-        # this update is sent with each order.
+        # Status 200 means that the account existed, so update its email address if that differs. With Let's
+        # Encrypt, which does not store email addresses, it differs every time.
         if answer.status_code == HTTPStatus.OK and email and found.emails != (email,):
             self._post(url, messages.UpdateRegistration(contact=registration.contact))
 

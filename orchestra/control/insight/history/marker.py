@@ -1,7 +1,7 @@
 """Adds "marks" to the dashboard's history: records of things that the leading master sees happen.
 
-The leading master is the one that runs the controllers. It marks the start of its own term, nodes that are
-lost or come back, rollouts, and Events. The first two have the type FAILOVER.
+The leading master is the one that runs the controllers. It adds a mark of the type FAILOVER when it begins to
+lead and when a node is lost or comes back, ROLLOUT when a rollout begins or ends, and EVENT for an Event.
 
 A mark's "subject" is the object that it is about, and its "application" is the top-level workload to which
 that object belongs. An `ObjectName` identifies such an object, and its `ref` converts it to the protobuf

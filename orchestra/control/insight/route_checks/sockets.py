@@ -41,9 +41,9 @@ class PodSockets(NamedTuple):
 class SocketCache:
     """The latest answer for each pod. Agents older than 0.6.0 do not answer.
 
-    `hub` has a "session", an open gRPC stream, with the agent of each connected node. The loops here can be
-    long, so they call `yield_if_due(for_response=True)`. All tasks that build long API responses share a time
-    budget for each iteration of the event loop. Once it is spent, that call waits for a later iteration.
+    `hub` has a "session", an open gRPC stream, with the agent of each connected node. Long loops call
+    `yield_if_due`, which lets other tasks run once a time budget is spent. `for_response` selects the budget
+    that is meant for building API responses.
     """
 
     def __init__(self, hub: AgentHub, clock: Clock) -> None:
@@ -94,7 +94,7 @@ class SocketCache:
 
     async def _ask(self, session: AgentSession, pods: Sequence[PodId]) -> None:
         time_ns = self._clock.wall_ns()
-        # The query for resource usage can also ask for sockets. The report is None if the agent is too slow.
+        # The report is None if the agent does not answer in time.
         report = await self._hub.usage_queries.ask_sockets(session, [pod.uid for pod in pods])
         answers = {} if report is None else {each.uid: each for each in report.sockets}
         for pod in pods:

@@ -83,6 +83,8 @@ class RouteRules:
         match_specs = spec.get("matches") or [{}]
         matches = [compile_match(each) for each in match_specs]
         if self._pattern_error:
+            # `_match` has replaced each invalid pattern with a valid one that matches more. All requests that
+            # the rule may have been meant for thus get 500.
             for match, original in zip(matches, match_specs, strict=True):
                 self._add_rules([match], routes.Rule(), widens=original.get("path", {}).get("value", ""))
             raise _Unsupported(self._pattern_error)
@@ -101,9 +103,9 @@ class RouteRules:
     ) -> None:
         """Adds a proxy rule with the same action for each match.
 
-        widens: the path as the route gives it, if the route's rule has an invalid pattern, which `_match` has
-            replaced with a wider one. Its length decides the precedence among path patterns that begin with
-            the same text.
+        widens: None, unless the rule has an invalid pattern. It is then the original text of the match's
+            path. Precedence among path patterns depends on their length, and `rank_rule` takes the length
+            of this text, so that replacing an invalid pattern does not change it.
         """
         # `source` names the route that the rule comes from, as KIND/NAMESPACE/NAME.
         action.source = str(self._ref)
@@ -175,7 +177,7 @@ class RouteRules:
     def _is_valid(self, pattern: str) -> bool:
         """Whether a pattern compiles. The rule's first error is stored in `_pattern_error`."""
         try:
-            # With `is_searched=False` the pattern is only validated.
+            # `is_searched=False` declares that no text will be matched against the compiled pattern here.
             compile_pattern(pattern, self._count_instructions, is_searched=False)
         except PatternError as error:
             self._pattern_error = self._pattern_error or str(error)
@@ -249,8 +251,8 @@ def _timeout_ms(timeouts: Json) -> int:
 def _apply_filters(spec: Json, target: routes.Rule | routes.Backend, has_prefix: bool) -> None:
     """Puts the filters of a rule or of a backend into its message.
 
-    Raises: UnresolvedReference for an unknown filter, which may be meant to protect the backend, and
-        _Unsupported for a known filter that the proxy lacks.
+    Raises: _Unsupported for a known filter that the proxy lacks, and UnresolvedReference for an unknown one.
+        An unknown filter is not simply skipped, because it might do authentication, for example.
     """
     unsupported = []
     for each in spec.get("filters", ()):
