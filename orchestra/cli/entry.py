@@ -21,8 +21,8 @@ def main() -> int:
     from orchestra.base.startup.fast_imports import use_fast_imports
     from orchestra.base.startup.garbage_collection import pause_collections, skip_last_collections
 
-    # Three savings of time: no cyclic garbage collection until a command starts asyncio, an import hook that
-    # loads our own modules in fewer steps than Python's finders, and no garbage collection at exit.
+    # To run faster, pause the cyclic garbage collector (commands that use asyncio resume it), load our own
+    # modules with a quicker import hook, and skip the garbage collection at exit.
     pause_collections()
     use_fast_imports()
     from orchestra.cli.main import main as run

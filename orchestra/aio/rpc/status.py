@@ -231,7 +231,7 @@ def _without_details(error: CallError, target: str) -> ApiError:
     # `sent` is false if the server has certainly not processed the request. `cause` is a short text for users
     # that says why the call failed.
     if code is Code.UNAVAILABLE and not error.sent:
-        # There is advice only for failures of TLS.
+        # For a TLS failure, `advice` returns its message and how to fix it. For other failures it returns "".
         if advice := causes.advice(details):
             return Unavailable(f"cannot connect to the master{where}: {advice}")
         if "," in target:

@@ -38,8 +38,8 @@ _RUN_TIMEOUT_SECONDS: Final = 20
 class HAProxyProgram:
     """An HAProxy program that is recent enough, and has the features that routes need."""
 
-    # The start of the command line, before HAProxy's arguments. It stays the same when HAProxy is upgraded in
-    # place, so its next reload runs the new version.
+    # The start of the command line, before HAProxy's arguments: the program's path. If an upgrade replaces
+    # the file at that path, HAProxy runs the new version from its next reload on.
     command: tuple[str, ...]
     # The major and the minor number.
     version: tuple[int, int]

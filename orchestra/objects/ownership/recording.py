@@ -5,7 +5,7 @@ The terms are:
 - entries: the parsed metadata.managedFields, a map from each owner (manager and operation) to its fields;
 - pack: the compressed bytes in which the store keeps the entries (see `packing`);
 - scope: the field manager, form, subresource and Unix time (`seconds`) of a write;
-- form: an object that describes a kind in one API version, and converts from and to the stored version;
+- form: a kind in one API version, such as Deployment in apps/v1, with its conversions to the stored version;
 - internal write: a write by Orchestra's own controllers or agents (the nodes' daemons, like the kubelet). Its
   scope has no manager;
 - live: the currently stored object, or its pack.
@@ -96,7 +96,7 @@ def pack_kept_by_internal_status_write(old: ApiObject) -> bytes | None:
 def _check_no_status_owner(pack: bytes) -> tuple[bool, int]:
     """Returns whether a pack has entries but none for the status subresource, and its size for the cache."""
     entries = packing.unpacked(pack)
-    # A damaged pack has no entries. The result False makes the write drop it.
+    # A corrupt pack unpacks to no entries. Return False for it, so that the write does not keep that pack.
     return bool(entries) and not any(owner.subresource == "status" for owner in entries), len(pack)
 
 

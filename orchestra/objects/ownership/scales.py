@@ -7,10 +7,10 @@ a write to a Scale, `recording.py` converts the object's entries (its parsed met
 `Entries` maps an `Owner` (a field manager with its operation, API version and subresource) to a
 `ManagedEntry`: an API version, the set of owned field paths, and the time of the last change (`seconds`).
 
-A *form* (`VersionForm`) describes a kind in one API version, and converts its objects from and to the stored
-version. A `CustomVersionForm` is that of a custom resource, whose definition sets the path of its replicas. A
-`WriteScope` describes a write. Its `form` is the one in which the write is made, and its `form_of` returns
-the form for another apiVersion, or None if that version is not served.
+A `WriteScope` describes a write. Its `form` has the kind and the API version in which the write is made, such
+as Deployment in apps/v1, and converts objects between that version and the stored one. `form_of(api_version)`
+returns the kind's form in another version, or None if that is not served. The form of a custom resource is a
+`CustomVersionForm`, which also has the path of the replicas from the CustomResourceDefinition.
 """
 
 from typing import Any, Final
@@ -47,7 +47,11 @@ def scope_of_scale(scope: WriteScope) -> WriteScope:
 
 
 def owned_scale(scope: WriteScope, obj: Any) -> autoscaling.Scale:
-    """Returns an object's Scale with only `spec.replicas`. Zero is left unset, so that nobody owns it."""
+    """Returns a Scale that has only the object's `spec.replicas`, to compare before and after a write.
+
+    Zero replicas leave the field unset. So scaling to zero counts as removing the field, which then has no
+    owner.
+    """
     replicas = scope.form.replicas(obj) if isinstance(scope.form, CustomVersionForm) else obj.spec.replicas
     return autoscaling.Scale(spec=autoscaling.ScaleSpec(replicas=replicas or None))
 

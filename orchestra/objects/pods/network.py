@@ -26,8 +26,8 @@ FIREWALL: Final = "Firewall"
 USER_NAMESPACE: Final = "UserNamespace"
 # The message of PodNetwork contains this text while the node cannot set up its pod network yet.
 NO_RANGE: Final = "no master has given the node a range of pod addresses"
-# The explanation for having no pod network that agents of version 0.4.0 gave if they ran as an ordinary user.
-# Later versions name what the machine lacks, and give this text only if they know no other reason.
+# A message for the user that says why a node has no pod network. Agents of version 0.4.0 report it if they
+# run as an ordinary user. Later versions report it only if they know no more specific reason.
 NOT_ROOT: Final = "the agent does not run as root"
 # This node condition is True while the node can enforce network policies. Agents of version 0.4.0 lack it.
 POLICIES_ENFORCED: Final = "PoliciesEnforced"

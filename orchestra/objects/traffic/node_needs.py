@@ -10,8 +10,8 @@ A CompiledPolicy has a policy's protobuf message for the nodes, and the definiti
 group's members. A PolicyUpdate is a serialized piece, with a key that identifies what it is about. An
 *endpoint* is something that a group can contain: a pod, or a node's built-in ingress proxy or DNS server.
 
-Policies with the same selector share their count of pods, and selectors are indexed. So the cost of a pod's
-change depends on the policies that select that pod, and not on the total number of policies.
+The pods that a podSelector selects are counted once for all policies that have it, and selectors are indexed.
+So the cost of a pod's change depends on the policies that select that pod, not on how many policies exist.
 """
 
 from collections import deque

@@ -1,8 +1,8 @@
 """Reassembles gRPC messages from the DATA frames of an HTTP/2 stream, and buffers them until they are read.
 
 Orchestra's gRPC client and server use it. It applies back-pressure: while too many bytes are unread, it does
-not reopen the stream's flow-control window. It also counts the buffered bytes against the server's memory
-budget, and records them in `stream.reader_bytes`.
+not reopen the stream's flow-control window. It also counts the buffered bytes (`stream.reader_bytes`) against
+the *memory budget*, which limits the bytes that all connections of a server buffer together.
 
 The `Sender` is the sending half of the HTTP/2 connection. Its method `consumed` reopens a stream's window,
 and `set_reader_bytes` records the buffered bytes and returns whether the budget allows them.

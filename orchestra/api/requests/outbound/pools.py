@@ -96,8 +96,8 @@ class _TransientError(RemoteError):
 class ConnectionPools:
     """All pools of a master. A pool is removed when it has no calls and no idle connections.
 
-    `leader_changed` returns when another master becomes the leader. `front_proxy` returns the client
-    certificate for aggregated servers.
+    `leader_changed()` waits until another master becomes the leader, at which point open tunnels are closed.
+    `front_proxy()` returns the client certificate for aggregated servers.
     """
 
     def __init__(
@@ -341,23 +341,21 @@ class ConnectionPools:
     async def _connect(self, pool: "_Pool", endpoint: ServiceEndpoint) -> HttpConnection:
         try:
             if (tunnel_request := await tunnel_request_for(self._objects, pool.server, endpoint)) is None:
-                return await self._secure(
-                    pool, endpoint, BackgroundConnection(dial(endpoint.address, endpoint.port), None)
-                )
+                direct = BackgroundConnection(dial(endpoint.address, endpoint.port), leader_changed=None)
+                return await self._secure(pool, endpoint, direct)
             try:
                 # The Pipe carries the bytes that are sent into the tunnel.
                 tunnel = tunnel_to(self._pod_streams, tunnel_request, Pipe())
                 return await self._secure(pool, endpoint, BackgroundConnection(tunnel, self._leader_changed))
             except Unavailable as error:
-                # The pod keeps running while its agent is disconnected, so try it directly. If the master has
-                # no route to the pod network, another machine may have the same address, so this is safe only
-                # if the certificate is verified.
-                # `error.kind` is the resource that the error is about. "nodes" means that the agent of the
-                # pod's node is not connected.
+                # `error.kind` is "nodes" if the agent of the pod's node is not connected. The pod keeps
+                # running meanwhile, so dial its IP address directly. If the master is outside the pod
+                # network, that may reach an unrelated machine, so the certificate must be verified.
                 if error.kind == "nodes" and not pool.server.skips_verification:
                     with suppress(RemoteError, *CONNECTION_ERRORS):
                         async with asyncio.timeout(_DIRECT_SECONDS):
-                            direct = BackgroundConnection(dial(endpoint.address, endpoint.port), None)
+                            connector = dial(endpoint.address, endpoint.port)
+                            direct = BackgroundConnection(connector, leader_changed=None)
                             return await self._secure(pool, endpoint, direct)
                 raise
         except CONNECTION_ERRORS as error:

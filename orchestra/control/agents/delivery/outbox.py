@@ -7,12 +7,16 @@ push into the outbox, and `hub.AgentHub` writes `Outbox.outgoing()` to the agent
   message `Orders` (`agent_v1.proto`). Updates are sent in *batches* of one or more such messages, each with a
   sequence number that the agent acknowledges. The first batch of a session is the *initial snapshot* of all
   that the node needs.
-- *Shared* objects, such as Services, go to all agents. They are not queued here: the outbox keeps only the
-  agent's *position* in `shared_table.SharedTable`, and fetches the *chunks* of changes since that position.
-- A *round* *seals* the latest changes of shared objects into a chunk, and wakes every outbox (`rounds.py`).
-- A *preview* is a change of a shared object that is not in a chunk yet, and is sent early because a queued
-  pod may depend on it. Examples are the Services of the pod's namespace, and the image tags of the masters'
-  built-in registry. An object that concerns all pods has ALL_PODS in place of a namespace.
+- *Shared* objects, such as Services, go to all agents. They are not queued here, but kept once in
+  `shared_table.SharedTable`. That table groups their changes into consecutive *chunks*. The outbox keeps only
+  the agent's *position*, which identifies the last chunk that it was sent, and fetches the later chunks.
+- A *round* turns the latest changes into a new chunk, and wakes every outbox to send it (`rounds.py`). In a
+  large cluster rounds are rate-limited, so changes wait for their chunk. Until then they are *unsealed*.
+- A *preview* is an unsealed change that is sent early, because a queued pod may depend on it. For example, a
+  pod gets environment variables for the Services of its namespace. Previews are looked up by namespace, and
+  those that concern the pods of all namespaces under ALL_PODS.
+- A position's *drain version* is a counter that rises whenever a pod stops being a ready endpoint. A deleted
+  pod keeps running until the agents' acknowledged drain versions show that no node still routes to it.
 - A *bookmark* is an encoded position, with which an agent resumes in its next session.
 - A *Pack* is a compressed group of updates. Agents of Orchestra 0.4.0 and older support neither Packs nor
   bookmarks.
@@ -121,11 +125,10 @@ class Outbox:
         # The last sequence number that was sent.
         self._sequence = 0
         # For each batch that the agent has yet to acknowledge: its last sequence number, the drain version of
-        # its position, and the futures that wait for it. The drain version is a number that rises whenever a
-        # pod leaves a Service's ready endpoints. A deleted pod stops only once all agents have applied that.
+        # its position, and the futures of applied() that wait for it.
         self._unacknowledged: deque[tuple[int, int, list[asyncio.Future[None]]]] = deque()
         # The futures of applied() that belong to no batch yet, each with the `number` of the position that
-        # the agent must reach. That number counts the seals.
+        # the agent must reach. Positions are numbered consecutively.
         self._waiters: list[tuple[int, asyncio.Future[None]]] = []
         # Whether the agent was asked to acknowledge the last batch.
         self._is_ack_requested = False
@@ -165,12 +168,12 @@ class Outbox:
         self._rounds.wake(self._wake)
 
     def push_pod(self, key: Hashable, update: bytes, namespace: str) -> None:
-        """Queues a pod's update, behind the changed Services and image tags that the pod may depend on."""
+        """Queues a pod's update, behind the previews that the pod may depend on."""
         self._namespaces[namespace] = None
         self.push(key, update)
 
     def expect_pods(self, namespaces: Iterable[str]) -> None:
-        """Has the next batch send the previews for these namespaces before the initial snapshot's pods."""
+        """Adds these namespaces' previews to the next batch. Call it for the pods of the initial snapshot."""
         self._namespaces.update(dict.fromkeys(namespaces))
 
     def push_all(self, entries: Mapping[Hashable, bytes]) -> None:
@@ -195,8 +198,8 @@ class Outbox:
         else:
             self._waiters = [each for each in self._waiters if not each[1].done()]
             self._waiters.append((table.next_position_number(), done))
-            # Rounds are slowed down while many pods are being created. This suspends that until the changes
-            # so far have been sent.
+            # Rounds are slowed down while many pods are being created. `expedite` restores their normal speed
+            # until the changes so far have been sent.
             self._rounds.expedite()
             self._rounds.wake(self._wake)
         return done
@@ -285,9 +288,8 @@ class Outbox:
         if supports_packs:
             if is_resumed:
                 common_fields += _RESUMED
-            # Rounds take time in a large cluster, so the removal of a deleted pod's endpoints reaches the
-            # last agent later. This tells the agent how much longer such a pod may have to wait before it
-            # stops.
+            # An agent stops a deleted pod only once all nodes have stopped routing to it, or after a timeout.
+            # Rate-limited rounds take longer to reach all nodes, so the agent adds this delay to the timeout.
             if delay_ms := self._rounds.delay_ms():
                 common_fields += _DRAIN_DELAY + varint(delay_ms)
             if chunks or previews:
@@ -300,8 +302,8 @@ class Outbox:
             entries += await chunk.packed() if supports_packs else chunk.plain
         limit_bytes = PACKED_ORDERS_BYTES if supports_packs and chunks else ORDERS_BYTES
         groups = _split_by_size(entries + node_updates, limit_bytes)
-        # An agent acknowledges only new sequence numbers. An acknowledgement costs the master as much as the
-        # batch, so the last number is repeated unless something waits for the acknowledgement.
+        # An agent acknowledges a batch only if its sequence number is new. Handling an acknowledgement costs
+        # the leader as much as sending the batch. So where none is needed, reuse the previous number.
         sequences: Iterable[int] = repeat(self._sequence)
         if (
             not supports_packs
@@ -325,7 +327,7 @@ class Outbox:
         Returns the chunks that take it there, and whether they are an initial snapshot resumed from a
         bookmark.
         """
-        # This seals the latest changes, unless they have to wait for the end of a round.
+        # This turns the unsealed changes into a chunk, unless they have to wait for the end of a round.
         self._rounds.refresh()
         table = self._rounds.table
         previous_position = self._position

@@ -7,10 +7,12 @@ Secret's namespace and name.
 
 Every step is first recorded in a `RecordStore`, so a new leader can resume the order and keeps to the
 authority's rate limits. The functions `plan.record_*` and `plan.end_waits` only compute changes, which
-`records.write` stores; None deletes a record. A record was written at `since`, and expires at `keep`. A
-"wait" is the record of a back-off after a failure. It counts the consecutive `failures` and ends at `until`,
-and for a host its `names` are the addresses that the host had when it failed. The wait under
-AUTHORITY_WAIT_KEY applies to all orders. These times, like `records.now()`, are Unix times in seconds.
+`records.write` stores; None deletes a record. A record's field `since` is when it was written, and `keep` is
+when it expires. All times in records, like `records.now()`, are Unix times in seconds.
+
+A "wait" is the record of a back-off after a failure. It applies to one host, to one order, or under
+AUTHORITY_WAIT_KEY to all orders. Its field `until` is its end, and `failures` counts consecutive failures. In
+a host's wait, the field `names` holds the IP addresses to which the host resolved when it failed.
 
 The ACME protocol runs in a child process. `connect` starts one, and `call` runs a named operation in it.
 `account` is the private key of the cluster's ACME account.
@@ -201,19 +203,19 @@ class AcmeOrders:
     ) -> None:
         """Starts or resumes an order, and stores its certificate.
 
-        The order's record has its hosts in `names`, its URL in `text`, and the new private key, encrypted, in
-        its field `key`. `order_key` identifies that record, and the variable `key` identifies the Secret.
+        The unfinished order is recorded under `order_key`. That record's field `names` holds the hosts,
+        `text` the order's URL at the authority, and `key` the new certificate's private key, encrypted.
         """
         records = self.records
-        key = (wanted.namespace, wanted.secret)
+        secret_key = (wanted.namespace, wanted.secret)
         order_key = wanted.order_key
         if records.get(order_key, EMPTY_RECORD).names != hosts:
             # `wrap` encrypts the new private key with the account's public key.
             encrypted_key = base64.b64encode(wrap(new_key(), public_key_of(account))).decode()
             await records.write(plan.record_order_start(wanted, hosts, encrypted_key, records, records.now()))
         else:
-            # Like the write above, this one fails if this master no longer leads, so that it does not work on
-            # the order.
+            # Resume the recorded order, and extend the record's life. The write raises if this master is no
+            # longer the leader, which keeps a former leader from working on the order.
             await records.write({order_key: replace(records[order_key], keep=records.now() + WEEK)})
         try:
             private_key = _decrypt_key(records[order_key].key, account)
@@ -223,7 +225,7 @@ class AcmeOrders:
                 url = await call("order", hosts=hosts, replaces=replaced.id if replaced else "")
                 await records.write({order_key: replace(records[order_key], text=url)})
             async with serving_challenges(
-                self._edge, key, await call("challenges", url=records[order_key].text, hosts=hosts)
+                self._edge, secret_key, await call("challenges", url=records[order_key].text, hosts=hosts)
             ):
                 await call("validate")
             # Raises if this master no longer leads. Only the current leader may have the certificate issued.
@@ -242,7 +244,7 @@ class AcmeOrders:
             return
         await self._update_renewal_time(call, certificate, clock_skew)
         try:
-            if await self._secrets.store(key, wanted.issuer, chain, private_key):
+            if await self._secrets.store(secret_key, wanted.issuer, chain, private_key):
                 await records.write(plan.record_issued(wanted, certificate, records, records.now()))
         except ApiError as error:
             # The order's record stays, so the next attempt fetches the same certificate.
@@ -267,9 +269,8 @@ class AcmeOrders:
         if error.is_over:
             await records.write(plan.record_order_failure(wanted, failed, records, records.now()))
         elif records.now() > records[wanted.order_key].since + DAY:
-            # The order is given up after a day. A certificate may have been issued, so the charges that
-            # `record_order_start` has made to the rate limits, which have their own records, are not
-            # refunded.
+            # The order is given up after a day. It still counts in our tally of the authority's rate limits,
+            # because the authority may have issued a certificate.
             await records.write({wanted.order_key: None})
         if not failed:
             why = (

@@ -66,11 +66,10 @@ def spread_counters(
     for spread in spreads:
         within = labelled
         if spread.honors_affinity and (shape.node_selector or shape.affinity_bytes):
-            # `affinity_bytes` is the serialized node affinity. `partition` groups all nodes by the result of
-            # a function. Its first argument is the key for caching the groups, not a topology key.
-            key = "selected", shape.node_selector, shape.affinity_bytes
-            # In both partitions, the nodes under None are those without a rejection reason.
-            selected = nodes.partition(key, lambda node: NodeAffinity().rejection_reason(shape, node))
+            # `partition` groups all nodes by a function's result, and caches the groups. Here and below, the
+            # group under None has the nodes without a rejection reason.
+            cache_key = "selected", shape.node_selector, shape.affinity_bytes
+            selected = nodes.partition(cache_key, lambda node: NodeAffinity().rejection_reason(shape, node))
             within &= selected.get(None, 0)
         if spread.honors_taints:
             tolerated = nodes.partition(

@@ -7,12 +7,14 @@ Unlike Kubernetes, we also decide at once when CPU usage spikes. Such a decision
 measurements, which average over less than 10 s and may show only a spike or a pause. The rules here that
 Kubernetes lacks keep brief measurements from adding more pods than a lasting load would.
 
-The history has time series, and `numbers_within` returns a series' values of the last so many seconds:
+The history has these time series. `numbers_within` returns a series' values of the last so many seconds.
 
-- `lows`: earlier recommendations, as far as they can still be the minimum of a stabilization window.
-- `highs`: the same for the maximum, but each was first capped (`allowed` in `apply_behavior`).
-- `lasting_lows`: like `lows`, without the dips that were seen while `may_be_low` was true.
-- `sustained`: like `highs`, for the argument `sustained` of `apply_behavior`.
+- `lows`: earlier recommendations, for finding the minimum of a recent period.
+- `lasting_lows`: like `lows`, but a drop is not recorded if it may be only a pause in the load (the argument
+  `may_be_low` of `apply_behavior`). The stabilization window for scaling up uses its minimum.
+- `highs`: earlier recommendations, capped as explained at the end of `apply_behavior`. The stabilization
+  window for scaling down uses its maximum.
+- `sustained`: earlier values of `sustained` in `apply_behavior`, for finding their recent maximum.
 - `changes`: the replicas that the autoscaler has added, and as negative numbers those that it has removed.
 """
 
@@ -28,8 +30,8 @@ from orchestra.pb import autoscaling_v2 as v2
 SYNC_SECONDS: Final = 15
 # Kubernetes' default stabilization window for scaling down.
 _DOWN_WINDOW_SECONDS: Final = 300
-# The lowest recommendation of this many seconds counts as a lasting load, even if it came from brief
-# measurements. That is needed because all measurements are brief while new pods keep starting.
+# A load that brief measurements have shown for this long without a break no longer counts as a spike. Waiting
+# for a longer measurement would not work, because all measurements are brief while new pods keep starting.
 _CONFIRMING_SECONDS: Final = 30
 
 # The reason and the message of a condition or an event.
@@ -82,9 +84,9 @@ def apply_behavior(
         history: its earlier recommendations and changes.
         now_ns: the monotonic time.
         current: the target's current replicas.
-        wanted: the recommendation, which is the highest proposal (the replicas that one metric calls for).
-        sustained: the replicas that the load needs if the pods with brief measurements count as idle.
-        steady: the highest proposal of the metrics that have no brief measurement.
+        wanted: the recommendation. Each metric calls for a number of replicas, and this is the highest.
+        sustained: what `wanted` would be if the pods with brief measurements were idle, so without spikes.
+        steady: like `wanted`, but only of the metrics that have no brief measurement, or 0 if there are none.
         floor: the fewest replicas that are safe, given that some measurements are missing or outdated.
         may_be_low: whether the measurements may show less than the lasting load, because they are brief or
             some pods are too new to be counted.
@@ -97,9 +99,9 @@ def apply_behavior(
         """Returns the replicas of some seconds ago, as far as this autoscaler has changed them."""
         return current - sum(numbers_within(history.changes, seconds, now_ns))
 
-    # Brief measurements justify one step beyond the most replicas that the lasting load has recently needed.
-    # A step is what the scale-up policies allow in one period. Otherwise each spike of a series, which
-    # Kubernetes would average away, would add another step.
+    # `justified` limits how far spikes can scale up. It applies the scale-up policies to the most replicas
+    # that were recently needed without spikes (`lasting_replicas`). If they were applied only to the current
+    # replicas, every further spike would add more pods. The limit is never below `sustained`.
     sustained = max(sustained, min([wanted, *numbers_within(history.lows, _CONFIRMING_SECONDS, now_ns)]))
     lasting_replicas = max(
         [spec.minReplicas, *numbers_within(history.sustained, _DOWN_WINDOW_SECONDS, now_ns)]
@@ -134,9 +136,9 @@ def apply_behavior(
         else:
             replicas = spec.minReplicas
             limited = TOO_FEW
-    # `highs` gets only the part of the recommendation that the scale-up limit allows, so that it adds no
-    # further pods after the load has dropped. It also gets no more of a spike than is justified, or recurring
-    # spikes would keep the replicas of an earlier load indefinitely.
+    # The scale-down window keeps the replicas at its highest recommendation, so the one recorded for it has
+    # two caps. Without `upper_limit`, the window could go on adding pods after the load has dropped. Without
+    # the second cap, recurring spikes would keep the replicas of an earlier, higher load indefinitely.
     allowed = min(wanted, upper_limit, max(justified, steady))
     history = history.with_recommendation(wanted, allowed, sustained, now_ns, may_be_low=may_be_low)
     return BehaviorResult(replicas, able, limited, history)

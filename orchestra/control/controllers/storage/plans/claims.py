@@ -81,9 +81,9 @@ def _plan_deletion(claim: Claim, observed: ClaimObserved) -> BinderStep:
         return BinderStep(
             event=("Normal", "InUse", f"the claim stays until the pod {min(observed.users)} is gone")
         )
-    # Record the deletion on the volume before the claim disappears. Without that record, the data is erased
-    # only if a user deletes the volume itself. The record is an annotation with the uids of the volume and
-    # the claim, so that it never applies to another volume or claim.
+    # Annotate the volume with CLAIM_DELETED before the claim disappears. A missing claim alone never causes a
+    # volume's data to be erased, because the cluster may have been restored from an older backup. The value
+    # has the uids of the volume and the claim, so that it never applies to another volume or claim.
     for volume in observed.reserved:
         is_recorded = volume.metadata.annotations.get(CLAIM_DELETED) == claim_deleted_value(volume)
         if volume.spec.claimRef.uid == claim.metadata.uid and not is_recorded:
@@ -136,8 +136,8 @@ def _provision(claim: Claim, observed: ClaimObserved) -> BinderStep:
         why = matching.why_not_provisioned(claim, storage_class)
         if not why and node is not None and matching.is_in_topology(storage_class, node.metadata.labels):
             if volumes.CLAIM_PROTECTION not in claim.metadata.finalizers:
-                # The finalizer is added before the volume is created, so that the claim cannot be deleted
-                # without a record on the volume.
+                # The finalizer is added before the volume is created, so that the claim cannot disappear
+                # before `_plan_deletion` has annotated the volume.
                 return BinderStep("update", with_finalizer(claim, volumes.CLAIM_PROTECTION))
             volume = _new_volume(claim, storage_class, node.metadata.name)
             message = f"made the volume {volume.metadata.name} on node {node.metadata.name}"
@@ -230,7 +230,8 @@ def _set_bound(claim: Claim, volume: Volume) -> None:
         status.currentVolumeAttributesClassName = volume.spec.volumeAttributesClassName
     status.phase = "Bound"
     status.accessModes[:] = volume.spec.accessModes
-    # The annotation PROVIDED, on Orchestra's own volumes, has the size that the node's agent has applied.
+    # When a node has set up or grown a volume of the built-in provisioner, the size is recorded in the
+    # annotation PROVIDED. For a volume without that annotation, the size in its spec is reported at once.
     if not status.capacity or volume.metadata.annotations.get(volumes.PROVIDED, size.string) == size.string:
         status.capacity["storage"].CopyFrom(size)
     resizing = next((each for each in status.conditions if each.type == "Resizing"), None)
