@@ -41,8 +41,9 @@ _GROWTH_FACTOR: Final = 1.5
 # Even on a small heap a full pass takes 0.1 s, which is not worth it for less than about 50 MB of garbage.
 _GROWTH_BLOCKS_MIN: Final = 600_000
 # A large API request fills the heap for some seconds. So a full pass waits for this many consecutive
-# measurements above the limit, unless the excess reaches _REQUEST_BLOCKS, which the largest request may need.
+# measurements above the limit.
 _HIGH_MEASUREMENTS: Final = 8
+# About the most blocks that one API request needs. An excess this large starts a full pass immediately.
 _REQUEST_BLOCKS: Final = 1_500_000
 # A heap that is expected to have more blocks than this may grow by the larger factor.
 _LARGE_HEAP_BLOCKS: Final = 2_000_000
@@ -50,8 +51,8 @@ _LARGE_GROWTH_FACTOR: Final = 3.0
 # Estimates of legitimate heap growth, in blocks. A record is an item that `count_records` counts.
 _BLOCKS_PER_RECORD: Final = 12
 _BLOCKS_PER_CONNECTION: Final = 400
-# Tasks count too, because some clients have no connection of their own here: another master may relay the
-# gRPC stream of a node's agent (the counterpart of the kubelet).
+# Tasks count too, because some clients have no connection of their own here: a node that cannot reach this
+# master connects to another master, which forwards the node's gRPC stream.
 _BLOCKS_PER_TASK: Final = 100
 
 

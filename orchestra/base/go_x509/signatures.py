@@ -73,7 +73,7 @@ def parse_public_key(fields: DerReader) -> PublicKey | None:
     Raises: Malformed.
     """
     algorithm = parse_algorithm(fields.enter())
-    # The key is a BIT STRING, which this returns as bytes with any padding bits moved to the front.
+    # The key is a BIT STRING. This returns its bits as bytes, right-aligned if they do not fill whole bytes.
     key = fields.read_aligned_bits()
     try:
         if algorithm.oid == _RSA:

@@ -13,8 +13,8 @@ is a PersistentVolumeClaim. The cache has these parts:
 - `dirty` has the objects with changes to apply, as (numeric id of the kind, namespace, name).
 - `reserved` has the pods that the view has on a node, but that the informer still shows as unbound.
 - `uids` has each pod's uid by its key.
-- `previous_nodes` has the node on which a pod was reserved before the current attempt to place it. It is
-  needed if DecisionPaused interrupts that attempt, because the reservation has been released by then.
+- `previous_nodes` has the node on which an earlier attempt had reserved a pod. A new attempt begins by
+  releasing that reservation, and this remembers the node in case the attempt is interrupted.
 - `assumed` has the pods whose binding is being written, or has not reached the informer yet.
 - `preparing` has the pods that cannot be bound yet, and for which `Binder.prepare` is making other writes: it
   evicts their victims, requests their volumes, or reports them as unschedulable.
@@ -74,14 +74,15 @@ if TYPE_CHECKING:
 BATCH = 256
 # A round ends once its decisions have taken this long, so that later decisions see the latest changes.
 ROUND_NS = NS_PER_SECOND // 10
-# Choosing a node may first have to fill caches for thousands of nodes. After about this many microseconds of
-# that, it raises DecisionPaused to free the event loop, and continues when the pod is tried again.
+# Choosing a node may first have to compute and cache results for thousands of nodes. That work is counted in
+# units of about a microsecond. After this many, DecisionPaused interrupts the attempt to free the event loop.
+# The pod is queued again, and its next attempt reuses the cached results.
 WORK_BUDGET_UNITS = 1500
 
 _Write = Callable[[], Coroutine[None, None, None]]
-# Yields to the event loop once a time budget for the event loop's current iteration is spent. `for_cache`
-# selects the budget of the informers, because the scheduler is a single task, and would starve if it had to
-# share the general one with the hundreds of tasks that create pods.
+# Yields to the event loop if the tasks have used up their time slice in the loop's current iteration. With
+# `for_cache`, the scheduler shares a slice only with the informers. In the general slice, its single task
+# would starve among the hundreds of tasks that create pods.
 _yield_if_due = partial(yield_if_due, for_cache=True)
 
 
@@ -91,8 +92,8 @@ class _Attempt(NamedTuple):
     # The node on which the pod is now reserved, or None.
     node: str | None
     # The constraints of the pod's claims. If no node fits without preemption, `needs.obstacle` says why.
-    # `needs.unbound` has the claims that get their volumes only once a node is chosen, and `needs.refused`
-    # the space that the claims would need on each disk that has too little.
+    # `needs.unbound` has the claims that get their volumes only once a node is chosen. `needs.refused` lists
+    # the disks that are too full for the claims, each with the space that the claims need.
     needs: VolumeNeeds
     # The victims that have to leave `node` first, or None.
     preemption: Preemption | None
@@ -235,7 +236,11 @@ class Scheduler:
         await run_workers(self._run_round, count=1, author=SCHEDULER)
 
     async def _run_round(self) -> None:
-        """Runs one round. If a write waits for a webhook, `run_workers` starts the next round meanwhile."""
+        """Runs one round.
+
+        Rounds can overlap: if one of its writes waits for a slow admission webhook, `run_workers` starts the
+        next round in another task.
+        """
         # A NetworkPolicy or a namespace that was stored before a pod must be known when the pod is scheduled.
         revision = self._pods.revision
         await self._policies.catch_up(revision)
@@ -325,8 +330,9 @@ class Scheduler:
             writes.append(partial(self._binder.bind, pod, node))
             return True
         # The pod has to wait. If it waits for its volumes or its victims, it stays reserved on the node.
-        # `cache.unschedulable` can tell when a change helps a pod ("watch" it), unless volumes, a
-        # NetworkPolicy or preemption are involved. Other pods are retried after every change that may help.
+        # With `is_watched`, `cache.unschedulable` checks after changes whether the pod fits, and has it
+        # retried if so. That check does not cover volumes, NetworkPolicies or preemption, so a pod that
+        # depends on those is instead retried by the queue after every change that might help.
         is_watched = (
             rejected_shape is not None
             and not rejected_shape.volume_nodes

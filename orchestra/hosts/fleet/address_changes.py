@@ -34,8 +34,8 @@ async def readdress_masters(fleet: FleetOperation) -> bool:
     async def restart(remote: RemoteHost) -> None:
         remote.show_step(f"moving its master from {remote.installed.address} to {remote.address}")
         address = host_port(remote.address, API_PORT)
-        # Only the addresses change here. A later step of `fleet up` applies other changed settings, with a
-        # rollback on failure.
+        # Only the addresses change here: `initial-cluster`, and the master's own `listen`, `advertise` and
+        # `peer-listen`. A later step of `fleet up` applies other settings, with a rollback on failure.
         settings = {
             **remote.installed.settings[MASTER],
             **remote.desired_address_settings(),

@@ -1,8 +1,10 @@
 """Field documentation for messages that occur only in requests and responses, and are never stored.
 
 `orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself. A node's "agent" is its daemon, like the kubelet. A
-"shard" is a part of all objects of a kind, which a selector chooses.
+name. The field name "" describes the message itself. A node's "agent" is its daemon, like the kubelet.
+
+In Kubernetes, a client can split a large list into parts ("shards") and request just one. `ShardInfo` belongs
+to that feature, and Orchestra never sets it.
 """
 
 from collections.abc import Mapping

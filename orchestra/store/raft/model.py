@@ -150,7 +150,8 @@ class AppendResponse:
     index: int
     refused: bool = False
     # In a refusal, these name the follower's last entry up to `index` whose term is at most the request's
-    # `prev_term`, or have term 0 if it was compacted. The leader tries there next (paper, end of §5.3).
+    # `prev_term`. The leader tries there next (paper, end of §5.3). `hint_term` is 0 if the follower no
+    # longer knows that entry's term, because it has compacted its log.
     hint_index: int = 0
     hint_term: int = 0
 

@@ -76,7 +76,8 @@ class FlowChecker:
         ip = ip_address(address)
         family = self._layout.family(ip.version)
         if family is not None and ip in family.cluster_cidr:
-            # The last address of a node's pod CIDR is its ingress proxy's. Policies treat that as a pod.
+            # The node's proxy for Ingresses connects from the last address of the node's pod CIDR. Unlike
+            # the node's other connections, the proxy's must be allowed by the policies.
             host_mask = int(family.node_cidr.hostmask)
             if int(ip) & host_mask == host_mask:
                 return False
@@ -129,7 +130,7 @@ def end_forbidden(
             destination = ip_address(flow.reply_destination.host)
             ports = port_key(flow.reply_source.port) + port_key(flow.reply_destination.port)
             reply_keys.setdefault(source.version, set()).add(source.packed + destination.packed + ports)
-    # An element is (key, attribute type, attribute), and these elements have no attribute.
+    # The sets are named `ended4` and `ended6`. `NOTHING, b""` means that an element has only a key.
     sets.commit(
         table,
         [

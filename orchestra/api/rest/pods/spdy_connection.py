@@ -125,8 +125,8 @@ class SpdyConnection:
         match event:
             case spdy.Data(stream, data, is_last) if stream in self._channels:
                 channel = self._channels[stream]
-                # While the inbox is full, `deliver` waits and periodically sends a keep-alive. That is a PING
-                # with an even number, as those of a server must have.
+                # While the inbox is full, `deliver` waits, and periodically sends this PING to notice a
+                # disconnected client. In SPDY, a server's pings have even ids and a client's have odd ones.
                 await deliver(channel.inbox, data, partial(self._transport.write, spdy.ping(2)))
                 if is_last:
                     channel.inbox.end()

@@ -1,9 +1,9 @@
 """The taint eviction controller: deletes the pods of nodes that are lost, tainted or shutting down.
 
-A node is *lost* while its agent (the node daemon, like the kubelet) is disconnected. While many nodes are
-lost, they are also *cut off*: their pods have been removed from all EndpointSlices already. For such a node,
-writes are saved: there is one Event for the node instead of one for each pod, and only the pods that stay are
-marked as not ready.
+A node is *lost* while its agent (the node daemon, like the kubelet) is disconnected. When many nodes are lost
+together, they are also *cut off*: the EndpointSlice controller treats their pods as not ready, whatever the
+pods' statuses say. This controller then makes fewer writes. It records one Event for the node instead of one
+for each pod, and sets Ready to False only on the pods that it does not delete.
 
 The node lifecycle controller (`lifecycle`) creates this reconciler, and queues the nodes. It also computes
 each node's `NodePlan`: the pods to `evict` now, the pods to mark as `unready`, and the node's new Ready
@@ -92,7 +92,6 @@ class EvictionsReconciler:
                 self._objects, [each.pod for each in plan.evict], self._cut_off
             )
         due = [each for each in plan.evict if each.pod.metadata.uid not in kept_uids]
-        # The writes of each batch run concurrently.
         count = sum(await run_in_batches([partial(self._evict, observed, each) for each in due]))
         if observed.is_cut_off:
             if count:

@@ -47,7 +47,6 @@ class BinderReconciler:
     """
 
     def __init__(self, context: ControllerContext) -> None:
-        # `rng` is the source of the random jitter in the queue's retry delays.
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self._clock = context.clock
@@ -106,9 +105,8 @@ class BinderReconciler:
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         if new is None:
-            # After a user has deleted a provisioned volume or its claim, the volume may be marked so that the
-            # nodes with its data erase it. A PersistentVolume that is being deleted waits until they have
-            # done so, but not for a node that is gone.
+            # An annotation on a volume tells the nodes that have its data to erase it. The volume's deletion
+            # waits for those nodes, except deleted ones, so it may be able to finish now.
             self._enqueue(
                 [volume for volume in self._caches.volumes.list() if volumes.is_marked_for_erasure(volume)]
             )

@@ -10,9 +10,9 @@ An Ingress "secures" a host if it has a usable certificate for that host. All In
 then redirect the host from HTTP to HTTPS, so they depend on each other through their hosts.
 
 The `Edge` holds the state that the HTTP routing controllers share, such as the route table, and `secrets`,
-which validates TLS Secrets. The "fronts" are the ports 80 and 443 of the nodes' proxies, which are needed
-only while an Ingress is served. A "source" is an object that has routes in the table, and is named
-KIND/NAMESPACE/NAME.
+which validates TLS Secrets. A "front" is a port on which the proxies listen. `FrontsReconciler` adds the
+ports 80 and 443 to the route table while any Ingress is served, and provides the default certificate. A
+"source" is an object that has routes in the table, and is named KIND/NAMESPACE/NAME.
 """
 
 import asyncio
@@ -93,8 +93,8 @@ class RoutingReconciler:
             [*map(key_of, self._ingresses.list()), *((ns, name) for _, ns, name in in_table)]
         )
         self._running_reconciles = 0
-        # Set once all keys in `_initial_keys` are reconciled. `controllers.py` waits for that before it adds
-        # the fronts to the table and starts to write statuses.
+        # Set once all keys in `_initial_keys` are reconciled. `controllers.py` waits for that before it lets
+        # the proxies listen on the ports 80 and 443, and starts to write statuses.
         self.caught_up = asyncio.Event()
         if not self._initial_keys:
             self.caught_up.set()
@@ -253,8 +253,9 @@ class RoutingReconciler:
             self._securing_counts[host_key] += 1 if is_added else -1
             # The host has got its first securing Ingress, or has lost its last one.
             if self._securing_counts[host_key] == (1 if is_added else 0):
-                # This Ingress is requeued only if it has stopped securing the host: it may have been
-                # translated while another Ingress still secured it.
+                # Requeue the other Ingresses with this host. If the host has lost its certificate, requeue
+                # this one too: its routes may still redirect to HTTPS, if they were translated while another
+                # Ingress had a certificate for the host.
                 affected = [
                     each
                     for each in self._dependents.get(("host", *host_key), ())

@@ -28,8 +28,8 @@ _LIGHT_USAGE_MAX: Final = 0.1
 WAIT_SECONDS_MAX: Final = 15.0
 # A request that has waited this long for I/O is idle. It loses its seat if another request needs one.
 IDLE_SECONDS: Final = 1.0
-# The most seats of one light or heavy flow, in a level that queues. More concurrent requests would only
-# wait for locks and for the Raft log.
+# The most seats that a single flow may hold while it is light, and while it is heavy. Running more of its
+# requests at once would not finish them sooner. Priority levels without queues ignore these limits.
 LIGHT_SEATS: Final = 32
 HEAVY_SEATS: Final = 4
 # Unused flows are removed only from a level that has at least this many flows.
@@ -51,8 +51,8 @@ _ALONE_FRACTION: Final = 0.85
 _ALONE_SECONDS: Final = 0.5
 # An unused lane accumulates up to this much credit, so that a burst of short steps does not wait.
 _BURST_SECONDS: Final = 0.04
-# The most that one step is charged to its lane. Work that a request runs in a thread is charged like a step,
-# and can take much longer without blocking the loop. Only its flow and its level are charged in full.
+# A step counts against its lane's budget with at most this duration, but in full towards the usage of its
+# flow and level. The cap is for work in a thread, which counts as one long step but does not block the loop.
 _STEP_SECONDS_MAX: Final = 0.1
 
 
@@ -84,8 +84,8 @@ def limits_of(level: flowcontrol.PriorityLevelConfiguration, all_shares: int) ->
     if limited.HasField("borrowingLimitPercent"):
         borrowable = round(nominal * limited.borrowingLimitPercent / 100)
     else:
-        # Unlike Kubernetes, Orchestra lends free seats immediately. A level that is configured to reject
-        # would hardly ever do so if it could borrow without a limit.
+        # Unlike in Kubernetes, a full level borrows other levels' free seats immediately. So a level with the
+        # limitResponse `Reject` may not borrow by default, or it would hardly ever reject a request.
         borrowable = SEATS if queuing.queues else 0
     queues = (min(n * queuing.queueLengthLimit, _QUEUED_MAX) for n in (queuing.handSize, queuing.queues))
     return LevelLimits(nominal, lendable, borrowable, *queues)

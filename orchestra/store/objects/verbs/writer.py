@@ -7,9 +7,11 @@ a write request from the stored object. `Retrier` calls it, passes the request t
 
 `write_options.view` is the API version of the request. `write_options.strict` is set for all REST requests,
 and for writes of custom objects through Orchestra's own gRPC API. Such a write is validated exactly as in
-Kubernetes, which adds the checks of the module `strict`. In any other write, a mistake that Orchestra 0.4.0
-accepted causes only a warning. The `size` or "weight" of data is an estimate of the work on it, in bytes;
-work above OFFLOAD_THRESHOLD_BYTES runs in a thread.
+Kubernetes, which adds the checks of the module `strict`. Other writes stay compatible with Orchestra's
+release 0.4.0, which validated less: an invalid object that it accepted is still stored, with a warning.
+
+A `size`, like the result of `weight_of`, estimates how long data takes to process, as the bytes of plain text
+that would take equally long. Work above OFFLOAD_THRESHOLD_BYTES runs in a thread.
 """
 
 import asyncio
@@ -297,7 +299,7 @@ class Writer:
         write_options: WriteOptions = DEFAULT_OPTIONS,
         size: int = 0,
     ) -> ObjectT:
-        """Updates an object with the result of `make`. `size` is the weight of any patch or manifest.
+        """Updates an object with the result of `make`. `size` is that of the patch or manifest, if any.
 
         pipelined: `make` may be given the result of a write that is not committed yet.
         """
@@ -307,8 +309,8 @@ class Writer:
                 return await self._custom.writer.update(
                     kind,
                     old,
-                    # `converted` is `old` in the request's version, if it has one. The function returns the
-                    # desired object and its managedFields, for which None means that they are to be computed.
+                    # `converted` is `old` in the version `write_options.view`, or as stored if that is None.
+                    # The None in the result tells the callee to compute the object's managedFields itself.
                     lambda _, attempt_options, converted: (make(converted, attempt_options), None),
                     subresource,
                     dry_run,
@@ -360,9 +362,10 @@ class Writer:
             new: ObjectT = patched(kind, old, patch_type, body, write_options, parse_problems)
             return new
 
-        # Pipelining lets the patch build on an uncommitted write, which has no resourceVersion yet. The
-        # patch's transaction then compares the stored bytes with those of that write. So pipelining is off
-        # for JSON patches, which can copy the resourceVersion, and for encrypted kinds.
+        # Pipelining lets the patch build on the result of an earlier write that is not committed yet. The
+        # patch then commits only if the stored bytes equal that result. This cannot work for encrypted
+        # kinds, whose stored bytes differ. Nor can it for a JSON patch, which may read the resourceVersion,
+        # because an uncommitted write has none yet.
         pipelined = (
             patch_type != "json" and not is_crd_or_custom(kind) and not self.encrypts(kind) and not dry_run
         )
@@ -509,9 +512,9 @@ class Writer:
             EVENT.key(namespace, each.metadata.name).encode(): encode_for_storage(each) for each in events
         }
         for _ in range(CREATE_TRIES):
-            # The namespace is checked for an empty Event with the first one's name. The check reads from the
-            # cache, and records `precondition_comparisons`: transaction conditions that are true only if the
-            # store still has what was read.
+            # The plugin NamespaceLifecycle checks a write request, so it gets this dummy, which is never
+            # stored. It reads the namespace from a cache, and adds `precondition_comparisons` to the request:
+            # transaction conditions that are true only if the store still has what was read.
             first = CreateWrite(EVENT, core.Event(metadata=meta.ObjectMeta(namespace=namespace, name=name)))
             try:
                 await NamespaceLifecycle(self._lookups).mutate(first)

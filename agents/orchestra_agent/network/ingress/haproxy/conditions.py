@@ -69,8 +69,8 @@ def widened_tests(rule: routes.Rule, is_rejected: Callable[[str], bool]) -> list
 
     The proxy answers those requests with an error, so that they do not reach another rule's backend. Each
     valid match stays as it is. An invalid path match becomes its literal prefix, and an invalid match of a
-    header or a query parameter only requires its presence. `is_rejected` returns whether HAProxy has rejected
-    a test.
+    header or a query parameter only requires its presence. `is_rejected` returns whether HAProxy has refused
+    an earlier configuration because of the given test.
     """
 
     def accepted(tests_of: Callable[[], list[str]]) -> list[str] | None:

@@ -1,8 +1,10 @@
 """Builds the root file system for a pod with `hostUsers: false`, so that files keep their owners in the pod.
 
-Each image layer and each volume gets an ID-mapped mount, through which a file that has uid N on disk also has
-uid N in the pod's user namespace. `rootfs` builds the root from these mounts in the ordinary way. The node's
-own files and devices are not mapped, so inside the pod they belong to `nobody`.
+A container's root is an overlay on top of an image's layers or, if the container runs a program that is
+installed on the node, on top of the node's own files. Each layer and each volume gets an ID-mapped mount,
+through which a file that has uid N on disk also has uid N in the pod's user namespace. `rootfs` builds the
+root from these mounts. The node's own files and devices are not mapped, so in the pod they belong to
+`nobody`.
 
 Source: mount_setattr(2), "ID-mapped mounts".
 """
@@ -34,10 +36,15 @@ def build(
     user. Files that this process creates from now on belong to that user. `node` has the parts of the root
     that all containers on the node share, and `pod` has those that the containers of this pod share.
     """
-    # The layers that come from no image. In order: one with the mount points that an image may lack; one with
-    # only /proc, /sys and /dev, for a root that does not show the node's files (`image_layer`); and one that
-    # hides the node's /tmp, /run and data directory.
-    builtin_layers = (node.mount_points_layer, node.image_layer, f"{node.directory}/node")
+    # The overlay layers that Orchestra creates itself.
+    builtin_layers = (
+        # Supplies the mount points that an image may lack.
+        node.mount_points_layer,
+        # Despite its name, this is the almost empty root of a container without an image.
+        node.image_layer,
+        # Hides the node's /tmp, /run and Orchestra's data from a container that sees the node's files.
+        f"{node.directory}/node",
+    )
     # `config["layers"]` has the directories of the image's layers.
     layers = {*config["layers"], *builtin_layers}
     for layer in layers:
@@ -53,8 +60,8 @@ def build(
     # CAP_DAC_OVERRIDE. The mask -1 restores all capabilities.
     syscalls.set_capabilities(-1)
     if config["base"] == "image":
-        # The container runs an image, and not the node's own programs. This mounts /dev again, over the /dev
-        # that was prepared with the node's root user as its owner.
+        # `stage` mounts the container's future /dev in a scratch directory. It has run before, and made a
+        # /dev that belongs to the node's root user. This covers it with one that belongs to the pod's.
         image_mounts.stage(node, users.first_id)
     # Only the volumes that the agent (the node daemon, like the kubelet) has requested are mapped. The mounts
     # that `rootfs.build` adds itself, such as /dev/shm and /etc/hosts, have the right owners already.
@@ -63,7 +70,7 @@ def build(
     for fd, mount in volumes:
         if (
             (mount.source, mount.target) in requested
-            # `mount.volume` is the volume's directory. One that is also in `layers` has been mapped above.
+            # `mount.volume` is the source directory. If that is a layer, the first loop has mapped it.
             and mount.volume not in layers
             and not _has_devices(fd, mount)
         ):

@@ -91,7 +91,7 @@ def copy_node_devices(root: str, folder: str = "/dev") -> None:
             # The device was unplugged.
             continue
         if stat.S_ISDIR(status.st_mode):
-            # Skip mounts: /dev/pts, /dev/shm, /dev/mqueue, and directories that the pod's manifest names.
+            # Skip the container's mount points: /dev/pts, /dev/shm, /dev/mqueue, and those of `bind_device`.
             if not os.path.ismount(target) and os.access(entry.path, os.R_OK | os.X_OK):
                 copy_node_devices(root, entry.path)
         elif stat.S_IFMT(status.st_mode) in (stat.S_IFCHR, stat.S_IFBLK):

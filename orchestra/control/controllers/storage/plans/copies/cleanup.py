@@ -3,11 +3,14 @@
 A volume's data is on one node. It may have *copies*: snapshots, and a *replica*, which is a periodic copy on
 another node for failover. The *record* is the annotation of the PersistentVolume that lists them.
 
-A *chore* (`Cleanup`) is an entry in that record, and stands for clean-up that a node still has to do after a
-move, a restore or a similar task. It is carried out once that node is connected. A chore either removes the
-folders in `remove`, or renames the node's outdated data to the snapshot or replica in `keep`. If it has both,
-`keep` describes data that an interrupted task may have set aside, which is recorded as a snapshot if it
-exists. Its `what` describes the data for Events, such as "snapshot daily".
+A *chore* (`Cleanup`) is an entry in that record for clean-up that a node still has to do, for example after
+the volume has moved to another node. It is carried out once that node is connected. Its `what` describes the
+data for Events, such as "snapshot daily". There are three cases:
+
+- With only `remove`, the node deletes those folders.
+- With only `keep`, the node renames its outdated data, which becomes the snapshot or replica in `keep`.
+- With both, a move or a restore has failed, perhaps after saving the node's previous data as the snapshot in
+  `keep`. The node deletes the folders, and the snapshot is added to the record if it exists.
 
 On a node, `DATA_FOLDER` has the volume's data, and `COPY_FOLDER` has its replica or an incoming copy. Every
 deletion of a copy is planned here.
@@ -88,13 +91,13 @@ def _record_done(observed: VolumeObserved, chore: Cleanup, result: CopyResult) -
             copies.snapshots.append(chore.keep)
         deleted = VolumeEvent("Normal", "CopyDeleted", f"Deleted {chore.what} on node {chore.node}")
         # After each move, a chore removes COPY_FOLDER from the volume's new node. It gets an Event only if
-        # there was something to remove (`result.removed`). Any other chore always gets one, because its
-        # command may have found nothing only because it was run for the second time.
+        # there was something to remove (`result.removed`). Other chores get one regardless: a command can be
+        # retried, and then finds nothing to remove because its first run has deleted the data.
         is_routine = chore.node == observed.node and chore.remove == [COPY_FOLDER]
         return Write(copies, [] if is_routine and not result.removed else [deleted])
     if not result.kept and chore.keep.name.startswith(SET_ASIDE):
-        # SET_ASIDE is the name prefix for data that the cluster's store, after a restore from a backup, does
-        # not expect on a node. Such a chore is a precaution, and the node may have had no data.
+        # After the cluster was restored from a backup, nodes other than the volume's may have its data too.
+        # Chores with this name prefix save such data as a precaution, so finding none needs no warning.
         return Write(copies)
     if not result.kept:
         return Write(
