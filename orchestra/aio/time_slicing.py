@@ -8,9 +8,9 @@ the budget is spent, `yield_if_due` waits for a later iteration. There are three
 - one for informer caches and the scheduler, because all other work depends on them;
 - one for long responses to API calls, so that they do not queue behind controllers.
 
-A write to the cluster's key-value store may cost the caches more time than it costs its writer. So general
-bulk work almost stops while the caches are behind. Otherwise they would fall further behind for as long as
-the bulk work lasts.
+Every write to the cluster's store causes a watch event, and the informer caches may need more time to process
+that event than the writer needed for the write. A busy controller would then leave the caches further and
+further behind. So general bulk work almost stops while the caches are behind.
 """
 
 import asyncio
@@ -24,8 +24,8 @@ from orchestra.base.steps import Steps
 
 T = TypeVar("T")
 
-# Each budget's time in one iteration. It is this short because there are three budgets, and because a step
-# that writes to the store costs as much time again when the store's response arrives.
+# Each budget's time in one iteration. It is this short because the three budgets add up, and because handling
+# the store's response to a write later takes about as long as the step that sent it, which doubles the cost.
 SLICE_SECONDS: Final = 0.003
 # Each budget's steps in one iteration, until `use_timed_budgets` is called. Tests that simulate a cluster
 # never call it: they count steps and read no clock, so that they are deterministic.
@@ -40,8 +40,8 @@ BEHIND_ITERATIONS: Final = 20
 class _Budget:
     """One budget: how much of it the current iteration has used, and the tasks that wait for a later one.
 
-    `caches` is a budget with priority. While the caches are behind, this budget allows one step per
-    iteration.
+    `caches` is given only to the general budget, and is the budget of the informer caches. While those are
+    behind, the general budget allows only one step per iteration.
     """
 
     def __init__(self, caches: "_Budget | None" = None) -> None:

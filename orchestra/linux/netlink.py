@@ -44,9 +44,9 @@ _ATTRIBUTE: Final = struct.Struct("=HH")
 # The sizes of one read, for replies and for notifications.
 _READ_BYTES: Final = 1 << 16
 _NOTIFICATION_BYTES: Final = 8192
-# The kernel queues all notifications of an nftables transaction at once. When the agent writes its nftables
-# tables, they overflow the default buffer, even in a cluster without Services. A full socket also drops the
-# notifications of other programs' changes until it is read. The buffer takes memory only while it is filled.
+# The kernel queues all notifications of an nftables transaction at once, and even the agent's smallest rule
+# set causes more than the default buffer holds. After an overflow, the kernel drops all further notifications
+# until the socket is read. A large buffer takes memory only for the data that is queued in it.
 _NOTIFICATION_BUFFER_BYTES: Final = 16 << 20
 # The old form of SO_RCVTIMEO always takes two C longs, even on a 32-bit system whose time_t has 64 bits.
 _SO_RCVTIMEO_OLD: Final = 20

@@ -14,8 +14,7 @@ through the worker's mailbox (`tell` adds a message, and `receive` handles it). 
 - The master is the control plane. `context.reporter` sends it statuses and Kubernetes Events, and
   `context.record` sends it one such Event. A lowercase "event" is always an input of the state machine.
 - A deleted pod drains: it keeps running until no node routes new connections to it.
-- The node's lease is the master's promise not to start the node's pods elsewhere for some time.
-- The spawner is the separate process of the container runtime.
+- The spawner is the container runtime's process. It is the parent of all containers, and outlives the agent.
 """
 
 import asyncio
@@ -158,7 +157,11 @@ class PodWorker(Actor[Message]):
 
     @property
     def leased(self) -> bool:
-        """Whether the pod must never run twice, and so must stop when the node's lease expires."""
+        """Whether the pod is killed if the node loses contact with the master (by default for 30 seconds).
+
+        That applies to pods with the annotation `orchestra.dev/at-most-one: "true"`, which the StatefulSet
+        controller sets. The master can then replace such a pod without two copies running at once.
+        """
         return self._sandbox.leased
 
     @property
@@ -238,8 +241,9 @@ class PodWorker(Actor[Message]):
     def drained(self) -> None:
         """Handles the master's confirmation that no node routes new connections to the deleted pod any more.
 
-        The worker then waits, for about a second at most, until the pod has begun to answer its open
-        connections. Then it fires the DRAIN timer early, so that the state machine stops the containers.
+        The worker then waits, for about a second at most, until the pod has sent data on each open
+        connection, which shows that its server has accepted them all. Then it fires the DRAIN timer early, so
+        that the state machine stops the containers.
         """
         waiting = self._spawn(self.network.wait_for_open_connections())
         waiting.add_done_callback(lambda _: self._send_soon(events.TimerFired(events.Timer.DRAIN)))
@@ -272,15 +276,15 @@ class PodWorker(Actor[Message]):
             isinstance(message, events.StartFailed)
             and self._stale_starts.pop(message.container, 0) == message.run
         ):
-            # The change may have removed the cause of the failure, so skip the back-off. A start in which
-            # nothing ran does not count as a run, so the state machine is back at the previous number.
+            # The new configuration may fix the failure, so skip the back-off. When a missing image or
+            # configuration blocks a start, the state machine decrements the run number: hence `run - 1`.
             self._send_soon(events.TimerFired(events.Timer.BACKOFF, message.container, message.run - 1))
 
     async def stopped(self) -> None:
         self._stop_background_work()
 
     def _stop_background_work(self) -> None:
-        # The sandbox may be waiting until the node's IP address is assigned to an interface.
+        # A host-network pod with ports may still be waiting for the machine to get the node's IP address.
         self._sandbox.stop_waiting()
         self._unsubscribe()
         self._timers.clear()

@@ -63,8 +63,8 @@ class EtcdServer:
         """
         gate = access[0] if access else None
         rng = rng or random.Random()
-        # Builds the ResponseHeader that each of etcd's responses has.
         headers = HeaderFactory(backend)
+        # Wraps handlers as gRPC methods that fail with etcd's errors, and tracks their open streams.
         self._methods = MethodFactory(backend)
         self._leader_watch_task: asyncio.Task[None] | None = None
         # `requests.py` in this package enforces etcd's size limits for requests. Responses have none (-1).
@@ -77,8 +77,8 @@ class EtcdServer:
             # Before parsing a request, rejects it if it has too many fields and list elements at any depth.
             limit=partial(with_value_limit, values_max=ETCD_VALUES_MAX, refusal=TOO_MANY_OPS),
         )
-        # `ObjectWrites` passes a write below /registry/ through the Kubernetes API's validation and
-        # admission, unless the caller is a cluster-admin.
+        # The keys below /registry/ are Kubernetes objects. A cluster-admin writes them directly. For other
+        # callers, `ObjectWrites` makes the write through the Kubernetes API, so that admission applies.
         self._add(pb, "KV", _kv(KvService(backend, headers, ObjectWrites(*access) if access else None)))
         watch = WatchService(backend, headers, progress_seconds=progress_seconds, rng=rng)
         self._add(pb, "Watch", {"Watch": watch.watch})

@@ -148,7 +148,8 @@ async def _print_status(session: Session, obj: "RevisionedObject", last_line: st
             )
     try:
         line, done = rollout_status(obj)
-        # A workload that was scaled to zero for being idle is reported as asleep, and not as rolled out.
+        # Orchestra can scale an idle workload to zero. For such a workload `sleep_text` returns a status like
+        # "asleep, and wakes with 2 replicas at a connection", and for any other "".
         sleep_state = sleep_text(obj) if done else ""
         if sleep_state:
             line = f'{kind_of(obj).singular} "{obj.metadata.name}" is {sleep_state}'

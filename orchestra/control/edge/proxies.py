@@ -1,7 +1,7 @@
 """Selects the nodes that run the HTTP proxy for Ingresses and Gateways, and tracks what they report.
 
-A front is a port on which the proxies listen. Its name is "nodes/PORT" for a port on the nodes' own
-addresses, or "NAMESPACE/GATEWAY/PORT" for a port on a Gateway's own address.
+A "front" is one port on which the proxies accept requests. It is named like "nodes/80" for a port on the
+nodes' own addresses, or like "NAMESPACE/GATEWAY/443" for a port on a Gateway's own address.
 
 Each agent (the node daemon, like the kubelet) sends a ProxyReport (`routes_v1.proto`). Its `ports` has the
 port number of each front that the proxy serves, and `unserved_fronts` the reason for each other front.
@@ -54,8 +54,8 @@ class FrontStatus(NamedTuple):
     nodes: tuple[ProxyNode, ...]
     # Why no node serves it, as a sentence without a full stop. It is "" if `nodes` is not empty.
     why_unserved: str
-    # False while a ready node has yet to report, as after the controllers have moved to another control-plane
-    # process. Callers must then neither remove an address from a status, nor report the front as not served.
+    # False while a ready node has yet to report and REPORT_SECONDS have not passed. `nodes` may then be
+    # incomplete, so callers must neither remove an address from a status, nor report the front as not served.
     is_known: bool
 
 
@@ -122,7 +122,8 @@ def _changed_keys(one: Mapping[str, object], other: Mapping[str, object]) -> lis
 class Proxies:
     """Watches the Nodes and their proxies' reports.
 
-    feed: has the latest encoded report of each node's agent, and calls `reported` when one arrives.
+    feed: receives the agents' reports. `feed.reports` has each node's latest one, still encoded, and
+        `feed.reported` is a callback that gets a node's name when its report changes.
     selection_changed: called with the names of the newly selected nodes, and of those no longer selected.
     front_status_changed: called with the fronts whose `front_status()` may have changed, or None for all.
     refusals_changed: called with a name whose `refusal_reason()` may have changed.

@@ -38,9 +38,9 @@ def web_port_findings(facts: MachineFacts) -> Iterator[Finding]:
         program = facts.ports.get((port.protocol, port.number))
         if program and not re.match(r"haproxy\b", program):
             remedy = "stop that program, or give the agent other --proxy-ports"
-            # `port.use` says in words what the port is for.
+            # `port.use` is the text "the proxy of routes".
             yield Finding(f"{program} has {port}, which {port.use} needs", remedy, is_fatal=False)
-        # A chain's `web_ports` says for which of the ports 80 and 443 its netfilter table has a rule.
+        # A chain is assumed to block the port if no rule in the chain's netfilter table mentions that port.
         if closed := [each for each in input_chains if port.number not in each.web_ports]:
             problem = f"{closed[0].owner} has no rule for {port}, so other machines do not reach routes there"
             yield Finding(problem, open_port_remedy(closed, port), is_fatal=False)

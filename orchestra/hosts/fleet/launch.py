@@ -52,13 +52,13 @@ class Launch:
     changes: RollingChanges
     # The backup from which a new cluster is restored, if there is one.
     restore: FleetRestore | None = None
-    # The SSH target and port of each host that this command has read from an inventory file. Node labels that
-    # the inventory lacks are removed only for these hosts, because a host that is named on the command line
-    # may come without its labels.
+    # The (SSH target, port) of each host that this command has read from an inventory file. For these hosts,
+    # node labels that an earlier run has set are removed if the file no longer lists them. Other hosts keep
+    # theirs, because a user who names a host on the command line need not repeat its labels.
     hosts_in_file: Collection[tuple[str, int]] = ()
-    # `RemoteHost.restart` returns a sentence for the user that names the init system which keeps Orchestra
-    # running. These are the ones that were shown already. Each is shown once, not for every host.
-    _shown_descriptions: set[str] = field(default_factory=set)
+    # The notes about which init system (such as systemd) runs Orchestra that were printed already. Many hosts
+    # give the same note, and it is printed only once.
+    _shown_init_notes: set[str] = field(default_factory=set)
 
     async def check(self, masters: int, *, fix: bool) -> None:
         """Examines the hosts and assigns their roles.
@@ -179,7 +179,7 @@ class Launch:
         await fleet.run_on_each(
             [each for each in fleet.working if AGENT in _missing_roles(each)], partial(self._join, AGENT)
         )
-        # Agents restart first, then masters, and last the master that leads the others.
+        # Agents restart first, then masters. The elected leader is last, so that leadership moves only once.
         for remote in await fleet.in_restart_order(
             each for each in fleet.working if _outdated_settings(each)
         ):
@@ -225,10 +225,10 @@ class Launch:
     async def _start(self, remote: RemoteHost, role: str, settings: Settings) -> None:
         remote.show_step(f"starting its {role}")
         await remote.configure(role, settings)
-        description = await remote.restart(role)
-        if description not in self._shown_descriptions:
-            self._shown_descriptions.add(description)
-            remote.show_note(description)
+        init_note = await remote.restart(role)
+        if init_note not in self._shown_init_notes:
+            self._shown_init_notes.add(init_note)
+            remote.show_note(init_note)
 
     async def _bootstrap(self, remote: RemoteHost) -> None:
         """Starts the first master of a new cluster."""

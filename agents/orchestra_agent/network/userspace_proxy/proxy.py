@@ -1,18 +1,19 @@
 """The agent's userspace proxy: forwards TCP and UDP from ports of the node to the endpoints of Services.
 
-It serves what the node's nftables rules cannot: the node ports of some Services (see `serve_only`), the host
-ports of a rootless agent, and on a node without a pod network also the loopback addresses that replace
-cluster IPs (`network/fallback`). Its input is the catalog, the node's copy of all Services and
-EndpointSlices. The catalog is *offline* while that copy comes from the node's disk, and no master has
-confirmed it.
+It serves what the node's nftables rules cannot: the node ports of some Services (see `serve_only`), and the
+host ports of a rootless agent. Where pods share the machine's network and cannot use cluster IPs,
+`network/fallback` gives each Service a loopback address instead, and this proxy serves those too.
+
+Its input is the catalog, the node's copy of all Services and EndpointSlices. The catalog is *offline* if it
+was loaded from the node's disk, and the control plane has not confirmed it yet.
 
 A *place* (`ProxyPort`) is a (port, protocol, host) to listen at, and a *route* is a place with its endpoints.
 A Service is *asleep* while its workload is scaled to zero. Each place of a Service that can scale to zero has
 a *gate*, which holds the connections that arrive while the Service is asleep until a pod has started.
 
-After `sync`, an endpoint that is no longer ready gets no new connections, and keeps its open ones. Some of
-those may be waiting for the pod's server to call accept(2), so the pod must not be stopped before it has sent
-a first byte on each. `sync` returns a task that waits for that.
+After `sync`, an endpoint that is no longer ready gets no new connections, and keeps its open ones. Stopping
+its pod would reset those that the pod's server has not accepted yet. The first byte from the pod shows that a
+connection was accepted, so `sync` returns a task that waits for that byte on each connection.
 """
 
 import asyncio
@@ -156,7 +157,8 @@ class NodePortProxy:
                 self._places_changed = False
                 try:
                     routes = (balancer.route for balancer in self._balancers.values())
-                    # `listens` is False while a pod in the node's network needs the port itself.
+                    # A route with `listens` False gets no socket, so that a hostNetwork pod can bind the
+                    # port.
                     await self._listeners.listen([route.proxy_port for route in routes if route.listens])
                 except BaseException:
                     self._places_changed = True
@@ -215,8 +217,8 @@ class NodePortProxy:
         """Gives the ports of a Service that can scale to zero their gates, which hold connections."""
         can_sleep = self._get_waker is not None and self.catalog.scales_to_zero(key)
         for balancer in self._balancers_of(key):
-            # An offline catalog may not show that the Service is asleep, so connections then wait longer for
-            # an endpoint.
+            # The Service may have been scaled to zero since an offline catalog was saved. With this flag, a
+            # connection that finds no working endpoint waits longer for one before it fails.
             balancer.may_be_asleep = can_sleep and self.catalog.offline
             if can_sleep:
                 self.sleeping.update(balancer, sleeps=self.catalog.is_asleep(key))

@@ -160,7 +160,11 @@ def _bundle(
 def _token(
     projection: core.ServiceAccountTokenProjection, default: VolumeFile, inputs: ContentInputs
 ) -> VolumeFile:
-    """Returns a token's file. If the source or the volume sets an owner, it has the volume's default mode."""
+    """Returns a token's file.
+
+    If the projection sets `user` or the volume sets `defaultUser`, the file gets that owner and the volume's
+    default mode. Otherwise `token_file` derives both from the pod's security context.
+    """
     if projection.HasField("user") or default.user >= 0:
         return VolumeFile(
             inputs.tokens(projection),

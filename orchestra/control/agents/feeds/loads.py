@@ -41,8 +41,9 @@ class LoadFeed:
         self._following: dict[str, AgentSession] = {}
         # The task that queries these sessions periodically.
         self._query_task: asyncio.Task[None] | None = None
-        # The resampler passes reports on to PodLoads. When one pod's load jumps, it first queries all pods of
-        # that autoscaler, so that load which has moved between pods is not counted twice.
+        # Passes reports on to PodLoads. When one pod's load jumps, it measures all pods of that autoscaler
+        # again. Otherwise requests that have shifted from pod A to pod B would be counted twice: in A's old
+        # measurement and in B's new one.
         self._resampler = LoadResampler(loads, sessions)
         # PodLoads calls this with a node's name when the set of followed pods on that node changes.
         loads.on_followed = self._changed

@@ -57,8 +57,8 @@ class ResourceFeed:
         """Records the free space of a newly connected agent, and queues its NodeResources."""
         if session.follows_resources:
             self.capacity.record_free_bytes(session.node, register.disk_free_bytes)
-            # Without a record of its folders, a node counts as having unlimited space in them. So record an
-            # empty one until the agent's first report, unless there are earlier measurements.
+            # The tracker assumes unlimited space on a node for which it has no folder sizes at all. Recording
+            # {} makes it assume no space until the agent's first report. Earlier measurements are kept.
             self.capacity.record_folder_sizes(session.node, self.capacity.folder_sizes(session.node) or {})
             self._send(session)
 
@@ -98,7 +98,8 @@ class ResourceFeed:
             self._send(self._sessions.get(new.metadata.name))
 
     def _class_changed(self, old: storage.StorageClass | None, new: storage.StorageClass | None) -> None:
-        # A class has no "checked folder" (None) if the free space for its claims is not checked.
+        # `checked_folder` returns the folder in which a class keeps its volumes. It returns None if the class
+        # has a provisioner other than orchestra.dev/local, or has turned off the check for free disk space.
         checked = set(map(volumes.checked_folder, self._classes.list()))
         folders = sorted(each for each in checked if each is not None and each != volumes.VOLUMES_FOLDER)
         if folders != self._folders:

@@ -1,8 +1,8 @@
 """The RBAC controller: maintains the default roles and bindings, and the rules of aggregated ClusterRoles.
 
 It combines Kubernetes' reconciliation of the bootstrap policy with its ClusterRole aggregation controller.
-`plans.roles` computes the objects to write: its `plan` the ClusterRoles and ClusterRoleBindings, and its
-`plan_in_namespace` the default Roles in kube-system (SYSTEM_NAMESPACE).
+`plan` returns the ClusterRoles and ClusterRoleBindings that have to be written, and `plan_in_namespace`
+returns the default Roles in kube-system (SYSTEM_NAMESPACE) that have to be written.
 """
 
 import contextlib

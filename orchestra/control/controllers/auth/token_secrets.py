@@ -20,8 +20,8 @@ from orchestra.pb import core
 from orchestra.security.pki.service_account_tokens import unverified_secret_binding
 from orchestra.store.informer import latest
 
-# Releases up to 0.5.0 repeated facts about the token in this annotation. It is removed, because Terraform
-# reported it as drift.
+# Releases up to 0.5.0 stored the signing key's id and the Secret's uid in this annotation. The controller
+# removes it, because Terraform reported it as drift.
 _FORMER_ANNOTATION: Final = "orchestra.dev/token"
 # The index of token Secrets by `NAMESPACE/NAME` of their ServiceAccount.
 _BY_ACCOUNT: Final = "token-account"
@@ -88,7 +88,8 @@ class TokenSecretsReconciler:
         metadata = secret.metadata
         annotations = secret.metadata.annotations
         token = secret.data.get(service_account_files.TOKEN, b"")
-        # The signing key's id and the Secret's uid from the token, or None if Orchestra has not issued it.
+        # (the signing key's id, the Secret's uid), as the token states them; its signature is not checked.
+        # None if the token is malformed, has another issuer, or is bound to no Secret.
         claimed = unverified_secret_binding(token)
         if token and claimed is None:
             return DONE
@@ -112,7 +113,6 @@ class TokenSecretsReconciler:
         annotations = filled.metadata.annotations
         data = filled.data
         annotations[ACCOUNT_UID] = account.metadata.uid
-        # CA_FILE is "ca.crt".
         data[service_account_files.CA_FILE] = ca_pem
         data[service_account_files.NAMESPACE] = secret.metadata.namespace.encode()
         # The id of the key that signs new tokens. A token that another key has signed is replaced.

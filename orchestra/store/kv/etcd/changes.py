@@ -2,7 +2,7 @@
 
 When a cluster keeps its objects in etcd, `watch.py` serves the watches of Orchestra's key-value store from
 such streams. An `EtcdEndpoint` is one etcd member, with gRPC clients for its services `auth` and `watch`.
-`login` keeps the token for etcd's authentication.
+Its `login` authenticates to etcd, and holds the resulting auth token.
 """
 
 import asyncio
@@ -167,7 +167,6 @@ class ChangeStream:
         self._discard_call()
         wait_ms = self._backoff.next_ms()
         if not self._broken:
-            # `cause` words a gRPC error for an operator.
             why = cause(error) if isinstance(error, CallError) else str(error)
             address = self._endpoint.address if self._endpoint else ""
             log.info("the watch stream has broken, resuming it", etcd=address, why=why)

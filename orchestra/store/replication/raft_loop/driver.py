@@ -228,8 +228,8 @@ class RaftDriver:
                 self._process_input()
             else:
                 if not has_replayed_log:
-                    # The committed entries from before the start are applied now. A sole voter campaigns only
-                    # after that, so that it can serve reads even if its disk is too full to write its vote.
+                    # The replay of the log at startup has just finished. A sole voter starts its election
+                    # only now, because writing its vote to a full disk would block the replay, and so reads.
                     has_replayed_log = True
                     if core.configuration.all_voters == {core.node}:
                         core.campaign()
@@ -269,8 +269,8 @@ class RaftDriver:
         self._wakeup.wake()
 
     def _handle_link_lost(self, peer: int) -> None:
-        # The first call brings the next election forward if the peer is the leader. The second tells a leader
-        # that its messages to the peer may have been lost.
+        # If the peer is the leader, the first call schedules an early election. If this member is the leader,
+        # the second call tells it that its messages to the peer may have been lost.
         self.core.report_disconnected(peer)
         self.core.report_unreachable(peer)
 
@@ -375,7 +375,8 @@ class RaftDriver:
                 await interim
 
     def _begin_interim(self) -> None:
-        # This is false in a cluster of one member, which would apply entries before they are durable.
+        # A cluster of one member gets no interim task. That member commits entries before they are durable,
+        # so the task would apply them too early.
         if self.core.allows_interim_ready:
             self._interim_task = self._loop.create_task(self._run_interim())
             self._watch(self._interim_task)
@@ -393,7 +394,7 @@ class RaftDriver:
     async def _finish(self, ready: Ready) -> None:
         """Does the part of a Ready that follows its write to disk."""
         self._links.send(ready.send_after_sync)
-        # The batcher learns from the number of pending proposals how many to expect for a batch.
+        # The batcher sizes its next batch by how many callers have been waiting for a write at the same time.
         self._requests.batcher.record_callers(len(self._proposals))
         await self._apply(ready)
         self.core.advance(ready)
@@ -468,8 +469,12 @@ class RaftDriver:
         return min((each.match for each in core.progress()), default=core.applied)
 
     def _catch_up_state(self) -> tuple[int, int]:
-        """Returns the index of the last entry that all healthy followers have, and a snapshot's size."""
-        # A follower is healthy if the leader has recently heard from it, and its disk accepts writes.
+        """Returns the index of the last entry that all healthy followers have, and the snapshot's bytes.
+
+        A follower is healthy if the leader has recently heard from it, and its disk accepts writes. The
+        trimmer keeps the entries that such a follower lacks, unless sending a snapshot would take fewer bytes
+        or they exceed a fixed limit.
+        """
         matches = [each.match for each in self.core.progress() if each.is_healthy]
         return min(matches, default=self.core.applied), self._directory.snapshot_bytes
 
