@@ -174,9 +174,9 @@ def connect_pod(layout: NetworkLayout, number: int, namespace: int, mtu: int) ->
                 # The default route.
                 pod.set_route(Route(family.node_cidr.supernet(new_prefix=0), pod_end, family.gateway))
                 if family.version == 4 and layout.loopback_ranges:
-                    # In a cluster on one machine, the nodes and the API server have loopback addresses. The
-                    # routes to them are in the local table, to take precedence over its route for
-                    # 127.0.0.0/8.
+                    # In a cluster on one machine, the nodes and the API server have addresses in 127.0.0.0/8:
+                    # the `loopback_ranges`. The pod must send those to its node, and not to its own `lo`.
+                    # The routes go into the table "local", to override the kernel's 127.0.0.0/8 route there.
                     set_sysctl(f"ipv4/conf/{_POD_INTERFACE}/route_localnet", 1)
                     for cidr in layout.loopback_ranges:
                         pod.set_route(Route(cidr, pod_end, family.gateway, table=LOCAL_TABLE))

@@ -27,12 +27,13 @@ _REASONS = {
 def explain_start_error(error: RuntimeFailure, command: Sequence[str], *, in_image: bool = False) -> str:
     """Returns the message for a failed start.
 
-    `command` is the program with its arguments. `in_image` tells whether the container's root file system is
-    its image, rather than the node's own files. `error.stage` names the step of the start that has failed.
+    `command` is the program with its arguments. `error.stage` names the step of the start that has failed.
+    `in_image` tells whether the container's root file system is an image. Orchestra can also run a container
+    directly on the node's file system.
     """
     if error.stage == "working directory" and error.errno == errno.ENOENT:
-        # This happens only on a node whose containers have no Linux namespaces. With namespaces, a missing
-        # working directory is created in the container's writable layer.
+        # This happens only on a node that runs containers as plain processes, without Linux namespaces. Other
+        # nodes create a missing working directory in the container's writable layer.
         return f"{error.stage}: {error} (create it on the node, or use a volume)"
     if error.stage != "exec":
         return f"{error.stage}: {error}" if error.stage else str(error)

@@ -36,8 +36,9 @@ class LockService:
     async def lock(self, request: pb.LockRequest) -> pb.LockResponse:
         """Returns once the caller has the lock. Locking again with the same lease succeeds at once.
 
-        Raises: EtcdError if the caller's lease expired while it waited.
-        Source: Mutex.Lock of etcd 3.5. In that case, earlier versions granted the lock to two callers.
+        Raises: EtcdError if the caller's lease expired while it waited. Without that check, two callers could
+        hold the lock at once.
+        Source: Mutex.Lock of etcd 3.5.
         """
         # A request without a lease is granted a new one, with a random id.
         lease = await ensure_lease(self._store, request.lease, self._rng)

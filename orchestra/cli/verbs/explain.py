@@ -2,12 +2,11 @@
 
 A built-in kind needs no server. Its fields come from a `Schema`, which describes a protobuf message, and in
 which a field's "shape" is its type. A custom kind is explained from the JSON schema in its
-CustomResourceDefinition, which is fetched from the server. `served` is the server's description of a custom
-kind: its names, its version and, on request, its schema.
+CustomResourceDefinition, which is fetched from the server.
 
 A kind's `message` is its protobuf class, and its `resource` is its plural name with its API group.
-`field_doc(kind, message, field)` returns a field's description. With None as the kind, it uses only the
-descriptions that all kinds share, and the message "" stands for any whole object.
+`field_doc(kind, message, field)` returns a field's description. The kind may be None for a message that all
+kinds share, such as ObjectMeta.
 """
 
 import difflib
@@ -182,8 +181,10 @@ def _as_json_schema(message: Schema) -> dict[str, Any]:
 
 
 async def _explain_custom(session: Session, kind: CustomKind, path: Sequence[str]) -> str:
+    # `served` is the API's discovery entry for a custom kind. It has the JSON schema only on request.
     served = await session.client.kind(kind.served.resource, with_schema=True)
-    # The schemas of the fields that every object has, and that a CustomResourceDefinition may leave out.
+    # The schemas of the top-level fields that every object has, and that a CustomResourceDefinition may leave
+    # out. `field_doc` has their descriptions under the message name "".
     every_object = {
         name: {"type": "string", "description": field_doc(None, "", name)}
         for name in ("apiVersion", "kind", "metadata")
@@ -211,8 +212,8 @@ def _split_kind_and_path(
         steps = prefix.split(".")
         return path[len(steps) :] if path[: len(steps)] == steps else None
 
-    # A custom kind may have the name of a built-in one, so its group or its version decides first.
-    # `served_named` finds a kind by any of its names, including the short ones.
+    # A custom kind may have the name of a built-in one. It wins if the argument includes its API group, or if
+    # --api-version matches it. `served_named` finds a kind by any of its names, including the short ones.
     matching_kinds = [
         each for each in custom if api_version in ("", each.api_version) and served_named([each], name)
     ]

@@ -101,7 +101,8 @@ async def fetch_members_with_health(session: Session) -> api.MembersResponse:
         *(fetch_members_from(session, member.api_address) for member in addressable)
     )
     for view in filter(None, responses):
-        # The master that answered first may be the only one that does not know the leader.
+        # `response` may come from a master that has lost contact with the leader, so another of these answers
+        # may still be the leader's.
         if any(member.leader and member.active for member in view.members):
             return view
     for member, view in zip(addressable, responses, strict=True):

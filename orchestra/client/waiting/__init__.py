@@ -1,7 +1,7 @@
 """Uses a `Client` to wait for conditions in a cluster, and explains why a condition is not met.
 
 Examples are a finished rollout (`readiness.py`) and a drained node (`draining.py`). Start with `watches.py`,
-which has the basic loops.
+which watches objects until a condition holds.
 
 The command line, the code that runs a whole cluster on one machine, the benchmarks and the tests share this
 package. It reports progress to callbacks and prints nothing. `orchestra.client` does not import it, and it is

@@ -88,17 +88,17 @@ class SavedFleet:
     async def recognize(self, fleet: FleetOperation, *, are_added: bool) -> None:
         """Inspects the hosts, and recognizes each by the node name that is installed there.
 
-        A saved host that answers at a new address keeps its settings, and its former address is forgotten. A
-        host that is new to this computer, and was named on the command line, keeps its installed settings.
-        `are_added` is set by `fleet add`, for which it is normal that all given hosts are new.
+        A saved host that answers at a new address keeps its settings, and its former address is forgotten.
+        If the command line names a host that is not saved, its entry gets the master and agent flags with
+        which Orchestra is already installed there. `are_added` is set by `fleet add`, for which it is normal
+        that all given hosts are new.
         """
         remotes = list(fleet.remotes)
         for each in remotes:
             each.show_step("checking")
         await fleet.inspect()
-        # `remotes` and `self.hosts` are in the same order. For each host that has changed its address, this
-        # maps the index of the entry with its new address to the index of its saved entry. `host.name` is the
-        # node name in the inventory, and `installed.name` the one that was found at the entry's address.
+        # `remotes` and `self.hosts` are in the same order. `moved` is {new index: old index}. For example, it
+        # is {2: 0} if the node that the inventory names in entry 0 was found at the address of entry 2.
         moved = find_moved_hosts(
             [host.name for host in self.hosts], [each.installed.name for each in remotes]
         )

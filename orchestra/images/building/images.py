@@ -1,8 +1,8 @@
 """Represents an image while it is built or copied: its manifests, and where to get each of its blobs.
 
 An `ImageTree` is either one manifest or an index of further trees. Builds and archives produce it, and
-`transfers.py` uploads it to a registry. A `NodeTarget` is a platform, a Python version and a C library:
-either those that a node has, or those that an image needs.
+`transfers.py` uploads it to a registry. An image without a base image runs with the node's own Python and C
+library. So a `NodeTarget` has their versions besides a platform, as a node has them or an image needs them.
 """
 
 import json
@@ -80,8 +80,8 @@ class ImageTree(NamedTuple):
         """
         if not self.images:
             return self
-        # `node.kernel` is the platform of the node's kernel, which may be 64-bit under 32-bit programs.
-        # `choose` returns the descriptor that suits the node best. The index's media type does not matter.
+        # `choose` returns the entry that best suits the platform of the node's kernel, among those whose
+        # required Python and C library the node has. "" is the index's media type, which `choose` ignores.
         entry = Index("", tuple(each.descriptor for each in self.images)).choose(node.kernel, node)
         return next(each for each in self.images if each.descriptor == entry).image_for_node(node)
 

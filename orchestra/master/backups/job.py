@@ -46,7 +46,8 @@ class BackupOutcome:
     backup: Backup
     # Why older backups were not deleted, or "" if nothing prevented it.
     warning: str = ""
-    # The data that the settings exclude from backups, such as "2 volumes (--backup-volumes)", or "".
+    # Tells the user which volumes or images the backup lacks, and which flag of the master would include
+    # them, as in "2 volumes (--backup-volumes)". Otherwise "".
     left_out: str = ""
 
 

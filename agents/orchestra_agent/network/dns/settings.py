@@ -32,8 +32,8 @@ class DnsServerSettings(NamedTuple):
     # How long a client waits once all resolvers have been found not to reply at all. It then gets an expired
     # answer from the cache, or SERVFAIL.
     silent_wait_s: float = 0.2
-    # The server caches the bytes of its replies. This is how long it may send them again if they must soon
-    # differ, because their TTLs count down or their records are in random order.
+    # How long the server may answer repeated queries with the same cached bytes, if the reply has TTLs that
+    # count down or records in random order. It then builds the reply again, with new TTLs or a new order.
     reuse_s: float = 1.0
     # How many queries may wait for a resolver. One client may have half of them.
     waiting_max: int = 512

@@ -177,8 +177,9 @@ def _dnat_chains(layout: NetworkLayout, family: FamilyRanges) -> str:
     from_own_pod = f'iifname "{names.pod_device_prefix}*"'
     has_node_address = layout.address.version == family.version
     is_on_loopback = has_node_address and layout.address.is_loopback
-    # `routing/firewall.py` sends a packet from a pod to `firewall_test_address`, an unused address of the pod
-    # CIDR, to find out whether the machine's firewall lets pods reach the node.
+    # To test whether the machine's firewall lets pods reach the node's DNS server, `routing/firewall.py`
+    # sends a packet from a pod to the unused `firewall_test_address`. DNS queries reach the gateway address
+    # through DNAT, so the test packet gets a DNAT to it too, and the firewall treats both alike.
     return f"""
     chain arriving {{
         type nat hook prerouting priority -100;
@@ -221,9 +222,15 @@ def _snat_chains(layout: NetworkLayout, family: FamilyRanges) -> str:
     """Returns the chains for source NAT.
 
     A client keeps its own address, unless the reply would then not come back through this node.
+
+    The rule about a held packet covers this case: a Service was scaled to zero, and this node queued a
+    client's packet until a pod had started. Meanwhile, the pod's node took over answering ARP for the load
+    balancer IP, and gets the client's later packets. So this node forwards the queued one there unchanged.
     """
     ip = family_keyword(family.version)
     node = layout.address
+    # Skips SNAT when a program on this node connects to one of the node's own node ports. If the packet goes
+    # through the VXLAN tunnel, it still needs SNAT, so that the reply takes the tunnel too.
     from_node_to_itself = (
         f'{ip} saddr {node} ct original {ip} daddr {node} oifname != "{layout.names.tunnel_device}" return'
     )
@@ -272,7 +279,8 @@ def _filter_chains(layout: NetworkLayout, family: FamilyRanges) -> str:
     # The /24 on loopback that has the nodes of `orchestra up`, or None if this node is not one of them.
     loopback_nodes = layout.loopback_nodes
     except_nodes = _if(loopback_nodes is not None, f"ip daddr != {loopback_nodes}")
-    # A master on 127.0.0.1 also listens on LOCAL_API_HOST, a loopback address that pods route to their node.
+    # In a pod, 127.0.0.1 is the pod itself. So an API server on 127.0.0.1 also listens on LOCAL_API_HOST,
+    # another loopback address, which pods route to their node.
     to_local_api_server = f"ip daddr {LOCAL_API_HOST} ip daddr . meta l4proto . th dport @masters"
     drop_from_other_machines = (
         f'oifname "{names.pod_device_prefix}*" iifname != "{POD_DEVICE_PREFIX}*" '
@@ -323,7 +331,8 @@ def _retry_chains(layout: NetworkLayout, family: FamilyRanges, with_timeouts: bo
     # A timeout policy does not follow later changes of the sysctls, so it has to set close_wait too. That is
     # how long the kernel tracks a connection that only one peer has closed; the value is kube-proxy's.
     timeouts = f"syn_sent: 1, close_wait: {CLOSE_WAIT_SECONDS}"
-    # This is Kubernetes' default range of node ports.
+    # A client may connect to a new node port before this node has its rules, and the kernel then refuses the
+    # connection. Dropping that RST once makes the client retry. 30000-32767 is the default node port range.
     from_unknown_node_port = f"{ip} saddr {layout.address} tcp sport 30000-32767 {drop_once}"
     return f"""
     {_if(with_timeouts, f"ct timeout unanswered {{ protocol tcp; policy = {{ {timeouts} }}; }}")}

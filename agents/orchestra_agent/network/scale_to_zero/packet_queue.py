@@ -70,8 +70,8 @@ _NFTA_TARGET_INFO = 3
 _COPIED_BYTES: Final = 256
 # IPv6's hop-by-hop options, routing, and destination options headers.
 _EXTENSION_HEADERS: Final = (0, 43, 60)
-# Queue numbers start far from 0, where other programs count theirs. Several nodes may share a machine, so
-# each starts at one of _NUMBERS numbers that depends on its name, and tries _ATTEMPTS consecutive numbers.
+# Other programs number their queues from 0, so these start far above. Several nodes may share a machine, so
+# each picks its first number from a range of size _NUMBERS, and tries _ATTEMPTS consecutive numbers.
 _FIRST_NUMBER = 0x4F52
 _NUMBERS = 8192
 _ATTEMPTS = 64
@@ -94,7 +94,7 @@ class PacketQueue(Netlink):
     def __init__(self, layout: NetworkLayout) -> None:
         super().__init__(NETFILTER)
         try:
-            # The metric of the node's routes serves here only as a hash of the node's name.
+            # Any number that differs between nodes would do. `route_metric` is derived from a random node id.
             self._bind(_FIRST_NUMBER + layout.names.route_metric % _NUMBERS)
             # Makes the socket non-blocking, for `receive_pending`.
             self.start_receiving(_BUFFER_BYTES)

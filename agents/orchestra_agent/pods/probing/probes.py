@@ -45,8 +45,8 @@ class Prober:
         be executed, and then counts neither as a success nor as a failure.
     send: delivers a result to the pod's state machine. It raises MailboxClosed once the machine accepts no
         more events.
-    was_paused: whether the pod was frozen, in order to copy its volume, at any moment since the given time of
-        the event loop. A failure during such a pause is not reported.
+    was_paused: whether the pod's processes were paused at any moment since the given `loop.time()`. The agent
+        pauses a pod briefly while it copies one of the pod's volumes, and a failure then is not reported.
     """
 
     def __init__(

@@ -32,7 +32,8 @@ class EphemeralVolumesReconciler:
         # The informers of pods, claims and volumes, with lookups between them such as `pods_using` a claim.
         self._caches = caches = VolumeCaches(context.informers)
         self.informers = (caches.pods, caches.claims)
-        # NO_PART means that no part of a pod is watched, so the handler gets only additions and deletions.
+        # `parts` selects which updates call the handler, such as those of the spec. With NO_PART none does,
+        # so the handler gets only additions and deletions.
         caches.pods.subscribe(self._pod_changed, parts=NO_PART)
         caches.claims.subscribe(self._claim_changed)
 

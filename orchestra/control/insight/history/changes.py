@@ -4,7 +4,7 @@ Every API server process runs this admission plugin. After a write has committed
 A background task turns the records into "marks" (the history's entries), and sends them in batches to the
 leader (the master that runs the controllers).
 
-An `ObjectName` is an object's kind, namespace and name, and its `ref` is the same as a protobuf message.
+An `ObjectName` is an object's kind, namespace and name. Its property `ref` converts it to a protobuf message.
 """
 
 import asyncio
@@ -149,8 +149,8 @@ class ChangeRecorder(Plugin):
             time=change.time_ns / NS_PER_SECOND,
             type=pb.Mark.CHANGE,
             subject=change.subject.ref,
-            # A mark's application is the workload to which its subject belongs. This is only the subject's
-            # direct controller, from which the leader finds the top-level workload (`marker.py`).
+            # The top-level workload of the written object, such as a pod's Deployment. Here it is set to the
+            # direct owner (the ReplicaSet), and the leader follows the owner references from there.
             application=change.owner and change.owner.ref,
             reason=change.reason,
             user=change.user,

@@ -92,14 +92,14 @@ class SimulatedCluster:
         self.budgets: defaultdict[str, list[policy.PodDisruptionBudget]] = defaultdict(list)
         for budget in snapshot.budgets:
             self.budgets[budget.metadata.namespace].append(budget)
-        # Finds the NetworkPolicies that select a pod. A shape includes the name of one such policy, because
-        # the pod then needs a node that can enforce it.
+        # Finds the NetworkPolicies that select a pod. If any does, the pod's shape records that, so that the
+        # scheduler keeps the pod off nodes that cannot enforce NetworkPolicies.
         self._selections = PolicySelections(snapshot.policies)
         # The simulated `status.used` of each of the snapshot's quotas, in the same order.
         self._quota_usage = [amounts.parse_amounts(quota.status.used) for quota in snapshot.quotas]
         self._undo = ExitStack()
-        # A lower bound for the priorities of all placed pods. A pod at or below it cannot preempt. It starts
-        # at the highest value that a user's PriorityClass may have.
+        # No pod on a node has a lower priority than this, so a pending pod at or below it cannot preempt any.
+        # `_put` lowers it as pods are placed.
         self.lowest_priority = USER_PRIORITY_MAX
         for namespace in snapshot.namespaces:
             self.view.set_namespace(namespace.metadata.name, dict(namespace.metadata.labels))
@@ -207,7 +207,7 @@ def _quota_usage_after(
     """Returns the usage of a quota with a pod added (sign 1) or removed (sign -1)."""
     if pod is None or pod.metadata.namespace != quota.metadata.namespace:
         return used
-    # A quota counts a terminating pod until its grace period is over. With `now_ns=0`, it never is.
+    # A quota stops counting a terminating pod after its grace period. `now_ns=0` makes it count all of them.
     pod_usage = quotas.usage_increase(quota, pod, old=None, now_ns=0)
     return used | {
         name: used.get(name, ZERO) + (amount if sign > 0 else -amount) for name, amount in pod_usage.items()

@@ -65,7 +65,7 @@ class InterPodAffinity:
         """Adds a term's weight for each matching pod in a node's domain, and scales the sums to 0-100."""
         topology = candidates.view.topology
         shape = candidates.shape
-        # `has_terms` is whether any placed pod has a term that can select a pod.
+        # There is nothing to score if neither this pod nor any placed pod has an affinity term.
         if not shape.rules.terms and not topology.has_terms:
             return {}
         counted = [(term, PodQuery((term.scope,))) for term in shape.rules.terms if not term.is_required]
@@ -73,12 +73,13 @@ class InterPodAffinity:
         counted += [
             (t, PodQuery(term=t)) for t in topology.terms_matching(shape) if t.weight > 0 or not t.is_required
         ]
+        # A NodesByValue of the summed weights, in which all candidates start at 0.
         sums = {0: candidates.nodes}
         for term, query in counted:
             by_count = topology.counter(query, term.key).nodes_by_count
             sums = add_to_values(sums, [(count * term.weight, nodes) for count, nodes in by_count.items()])
-        # The candidates have passed the filters, but may be full. These are the lowest and the highest sum
-        # among those that have room for the pod.
+        # The scheduler checks free resources lazily, so some candidates may lack room for the pod. These are
+        # the lowest and the highest sum among the candidates that have room.
         low, high = candidates.value_range(sums) if len(sums) > 1 else (0, 0)
         return map_values(sums, lambda total: MAX_SCORE * (total - low) // (high - low)) if high > low else {}
 

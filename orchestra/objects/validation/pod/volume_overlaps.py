@@ -32,8 +32,8 @@ def overlap_warnings(volume: core.Volume, path: str) -> Iterator[Violation]:
     ):
         for later, earlier in _overlaps(files):
             pair = f"{later} with {earlier}"
-            # As in Kubernetes, this warning is printed without the volume's field path. The command line only
-            # uses `path` to find the line in the manifest.
+            # `path` is the volume's field path, such as `spec.volumes[0]`. As in Kubernetes, this warning's
+            # text omits it. The CLI still needs it, to show the volume's line number in the user's YAML file.
             yield WarningWithoutPath(
                 path, f'volume "{volume.name}" ({description}): overlapping paths: {pair}'
             )

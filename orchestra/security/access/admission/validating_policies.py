@@ -44,7 +44,8 @@ async def authorize(gate: Gate, author: Author, check: "AccessCheck") -> "Access
         check.subresource,
         path=check.path,
     )
-    # Kubernetes' controllers have fixed roles, which `allows_controller` evaluates.
+    # Orchestra's controllers write under the user names of Kubernetes' controllers, but have no RBAC roles.
+    # So a check for such a user first consults a built-in table of the roles that it has in Kubernetes.
     if allows_controller(user, attributes):
         return AccessDecision(True, "allowed by the role of this controller in Kubernetes")
     try:

@@ -134,8 +134,8 @@ def plan_owner(
         for dependent in dependents
         for reference in dependent.metadata.ownerReferences
     )
-    # A dependent that is itself being deleted in the foreground needs no reconcile from here. Its removal
-    # will queue this owner again.
+    # A dependent that is already being deleted in the foreground is not queued, because `plan_dependent`
+    # would do nothing with it. Once it is gone, the controller calls `plan_owner` for this owner again.
     queue = tuple(dependent for dependent in dependents if not is_deleted_in_foreground(dependent))
     if blocking and not in_cycle(obj, dependents_of):
         return OwnerPlan(queue=queue)
