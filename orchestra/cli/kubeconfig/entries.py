@@ -14,9 +14,10 @@ The server is the first of these that applies:
 A "profile" is the private file with the masters' addresses and the user's credentials, which the plugin and
 the forwarder read. The profiles are in FOLDER, a directory below the user's home.
 
-An "open" cluster has neither TLS nor authentication, and reports every caller as the user UNSECURED. The
-"owner" is the system user whom a master on the same machine lets in without credentials, under a name that
-begins with LOCAL_PREFIX. kubectl needs credentials, so the owner gets an admin user with a token.
+An "open" cluster has neither TLS nor authentication, and reports every caller as the user UNSECURED. In other
+clusters, root and the Unix user who runs a master need no credentials on that master's machine. Such a caller
+is an "owner", and is reported as LOCAL_PREFIX plus the Unix name. kubectl does need credentials, so this
+module creates an admin user with a token for an owner.
 """
 
 import asyncio
@@ -102,9 +103,9 @@ async def build_entries(
 ) -> BuiltEntries:
     """Asks the cluster for what the entries need, and saves the profile if they have one.
 
-    `name` is the name of the entries. `origin` is stored with them, and records how they were generated:
-    `direct` and `masters` are the flags --direct (name only the first master) and --master, and
-    `local_master` is the address of a master on this machine from which they can be generated again.
+    `name` is the name of the entries. `origin` is stored with them, so that `renewal.py` can build them
+    again. Its fields `direct` and `masters` are the flags --direct (use only the first master) and --master.
+    Its `local_master` is the address at which `renewal.py` asks for new credentials, or "" for no renewal.
 
     Raises: OrchestraError.
     """

@@ -39,7 +39,9 @@ class UsageCalls:
     ) -> metrics.PodsResponse:
         """Returns the usage of running pods and their containers.
 
-        Takes one second when there is no recent measurement.
+        The call can take a second, because a node computes CPU usage from two readings at least that far
+        apart.
+
         Raises: NotFound for an unknown name.
         """
         request = metrics.PodsRequest(

@@ -35,8 +35,9 @@ class Pace:
     keepalive: Keepalive
     is_large: bool = True
     # Added to the duration of each node's lease, to cover the time that all agents need to reach a new
-    # leader. This lease is no Lease object, but a time-limited permission that the leader renews by answering
-    # heartbeats. An agent needs it to run pods that must never run twice, such as those of StatefulSets.
+    # leader. The lease (not a Lease object) is a deadline that the leader extends by answering heartbeats. If
+    # it passes, the agent kills pods such as those of StatefulSets, so that they can be replaced on another
+    # node without two copies running at once.
     lease_extension_ms: int = 0
 
     @property
@@ -60,8 +61,8 @@ _LARGE_PACES: Final = (
     (25, Pace(20_000, LARGE_CLUSTER_KEEPALIVE, lease_extension_ms=LEASE_EXTENSION_MS_MAX)),
     (10, Pace(15_000, Keepalive(3000, 4000, without_calls=True), lease_extension_ms=30_000)),
     (3, Pace(10_000, Keepalive(2000, 3000, without_calls=True))),
-    # Even this pace has a longer ping timeout than a small cluster's. Agents extend their timeouts for
-    # connecting in proportion to that excess, because a master may be busy with other agents' TLS handshakes.
+    # The ping timeout is 500 ms above a small cluster's. Agents add a multiple of this difference to their
+    # timeout for connecting, which they need because a master may be busy with other agents' TLS handshakes.
     (1, Pace(5000, Keepalive(1000, 2500, without_calls=True))),
 )
 

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from orchestra.client import Client
     from orchestra.hosts.debian.archive import DebianArchive
 
-# How many unpacked versions the cache may hold. Unused ones are removed at once, so this limits those in use.
+# The most unpacked versions in the cache. `_install` also removes every old version that no process runs.
 _CACHED_VERSIONS_MAX = 16
 
 
@@ -47,7 +47,7 @@ class HAProxyProvider:
     def is_busy(self) -> bool:
         """Whether it is looking for HAProxy or downloading it.
 
-        Once `up` has no work, it replaces itself with a smaller program (`hibernation.py`). This delays that.
+        While this is true, `orchestra up` must not exec the small program in which it idles to save memory.
         """
         is_providing = self._providing is not None and not self._providing.done()
         return is_providing or (self._is_running and not self.awaits_route)
@@ -121,7 +121,8 @@ class HAProxyProvider:
         try:
             # The workspace has the download cache and a scratch folder, in which `new_path` names a new file.
             with open_workspace(self._say) as workspace:
-                # This is a .tar.gz file. Its `name`, which contains a hash, is that of the folder to fill.
+                # `packed` is a .tar.gz file. `packed.name` names the folder to unpack it into, and contains a
+                # hash of the content. So if that folder exists, this version is already unpacked.
                 packed = await newest_haproxy(cpu_architecture(), workspace, self._archive or DebianArchive())
                 if not (folder / packed.name).is_dir():
                     scratch_folder = workspace.new_path()

@@ -3,8 +3,9 @@
 `orchestra up` runs such a cluster. A master is a control plane server, an agent is a node's daemon, and the
 load balancer spreads API connections over several masters.
 
-`cluster.py` starts and restarts these processes. `orchestra up` replaces its own program (exec) to save
-memory while its children keep running, so a process can also be saved before an exec, and adopted after it.
+`cluster.py` starts and restarts these processes. To free memory, `orchestra up` execs a small program while
+it is idle, and execs the full one when there is work. Its children keep running, but its Python objects are
+lost. So `LocalProcess.state` is saved as JSON first, and `LocalProcess.adopted` rebuilds the object from it.
 """
 
 import asyncio
@@ -120,8 +121,8 @@ class LocalProcess:
 
     async def spawn(self) -> None:
         """Starts the process. It exits when its parent does, even on SIGKILL, because `stdin` then closes."""
-        # Variables such as ORCHESTRA_AGENT_NAME set flags. They are meant for a master or an agent that is
-        # installed on this machine, which belongs to another cluster.
+        # Environment variables can set flags: ORCHESTRA_AGENT_NAME sets an agent's --name. The child must not
+        # inherit them, because they are meant for a separate installation of Orchestra on this machine.
         prefixes = tuple(FLAG_VARIABLE_PREFIXES.values())
         environment = {name: text for name, text in os.environ.items() if not name.startswith(prefixes)}
         read_end, write_end = os.pipe()

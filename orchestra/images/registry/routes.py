@@ -118,8 +118,9 @@ class RegistryRequest:
             found = await self._records.find(key_of(BLOBS, source, digest))
             if found is not None and await self._is_available(found):
                 # The new record is written only if the record in the source repository still exists.
-                original = found.key, Descriptor("", digest, found.size)
-                await self._records.add(found._replace(repository=self._repository), [original])
+                source_blob = Descriptor(media_type="", digest=digest, size=found.size)
+                must_exist = [(found.key, source_blob)]
+                await self._records.add(found._replace(repository=self._repository), must_exist)
                 return self._created("blobs", digest)
         self._item = await self._uploads.begin(self._repository)
         if "digest" not in query:

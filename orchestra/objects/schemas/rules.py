@@ -29,8 +29,9 @@ _NO_FURTHER: Final = "no further validation rules will be run"
 # What each rule is charged to the `ValidationBudget`, which counts steps of about a microsecond.
 _STEPS_PER_RULE: Final = 4
 
-# The (node, new value, old value) of the current value or of its nearest ancestor that has an old value. It
-# decides whether a failure is ratcheted. The root is never chosen, so it is None if no other value qualifies.
+# The (node, new value, old value) that is compared to decide whether a failed rule is ratcheted. It is that
+# of the rule's own value or, if that has no old value, of the nearest ancestor below the root that has one.
+# It is None if there is no such value, as for a rule on the root. Then a failure is never ratcheted.
 _Correlated: TypeAlias = tuple[SchemaNode, Any, Any] | None
 
 

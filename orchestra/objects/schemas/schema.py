@@ -39,10 +39,6 @@ class CustomSchema:
     An object is a dict of plain JSON values, at most 64 levels deep. Its top-level apiVersion, kind and
     metadata are never changed, so callers may omit them. Only `validate` needs them, because a schema and its
     rules may restrict apiVersion, kind, metadata.name and metadata.generateName.
-
-    `Pruner`, `Validator` and `RuleRunner` take the path of a value as (the parent's path, the last key), and
-    None for the root. ABSENT stands for a missing old value. A `quiet` Pruner collects no problems, and
-    `is_resource` makes it leave apiVersion, kind and metadata alone.
     """
 
     __slots__ = ("_state",)
@@ -73,6 +69,7 @@ class CustomSchema:
         write.
         """
         pruner = Pruner(quiet=False)
+        # None is the path of the root. With `is_resource`, apiVersion, kind and metadata are left alone.
         pruner.prune_object(self.root, obj, None, self.root.preserves_unknown, is_resource=True)
         return pruner.problems
 
@@ -92,6 +89,7 @@ class CustomSchema:
 
     def normalize_stored(self, obj: dict[str, Any]) -> None:
         """Prunes and defaults a stored object, whose schema may have changed since. It never fails."""
+        # A `quiet` Pruner collects no problems.
         Pruner(quiet=True).prune_object(self.root, obj, None, self.root.preserves_unknown, is_resource=True)
         try:
             self.default(obj)
@@ -126,7 +124,11 @@ class CustomSchema:
 
 
 class _Validation:
-    """The state of one call of `CustomSchema.validate`."""
+    """The state of one call of `CustomSchema.validate`.
+
+    `old` is ABSENT in a create. `Validator` and `RuleRunner` take a value's path for their error messages:
+    None is the root, and (None, "status") is the root's field `status`.
+    """
 
     __slots__ = ("_budget", "_comparison", "_obj", "_old", "_root", "_status_only")
 

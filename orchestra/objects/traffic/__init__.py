@@ -2,8 +2,9 @@
 
 Start with `peers`, which describes the endpoints of connections. The package has two independent uses:
 
-- Enforcement. On the leading master, `compiling` translates each policy into rules over groups of addresses,
-  and `node_needs` and `groups` compute the updates that each node's agent needs.
+- Enforcement. In the control plane, `compiling` translates each policy into rules whose selectors are
+  replaced by groups of IP addresses. `groups` tracks the addresses in each group. `node_needs` decides which
+  policies and groups to send to each node, which enforces them.
 - Explanation. `verdicts` evaluates the policies for a single connection. The command `orchestra can-reach`
   uses it to tell whether the connection is allowed, and which rule decides.
 """

@@ -1,8 +1,9 @@
 """Matches requests against RBAC rules, and computes the keys by which bindings are indexed.
 
 `security/access/authz/authorizer.py` uses it to authorize requests. The admission plugin `NoEscalation` uses
-it to keep users from granting rights that they do not have. `Attributes` describes a request, as in
-Kubernetes' authorizer. It also expresses a "right", which is one verb on one resource or path.
+this module to keep users from granting rights that they do not have. A "right" is one verb on one resource or
+path. Both a request and a right are represented by `Attributes`, as in Kubernetes' authorizer.
+
 Source: Kubernetes, "Using RBAC Authorization".
 """
 

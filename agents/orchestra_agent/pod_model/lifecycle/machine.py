@@ -10,8 +10,8 @@ order and about the whole pod.
   STOPPING, CLOSING while the sandbox is removed, and CLOSED.
 - A `Phase` belongs to a container, which is "active" while it is starting, running or stopping.
 - A run is one start of a container. Events about a container carry the number of its run, so that a late
-- A sidecar is `initialized` once it has started successfully. Only then may the containers after it start.
   event about an earlier run is ignored. A timer of the whole pod has the container name "" and the run 0.
+- A sidecar is `initialized` once it has started successfully. Only then may the containers after it start.
 - The class `Event` is an input of this machine. In contrast, the instruction `RecordEvent` records a
   Kubernetes Event, for which the container name "" also means the whole pod.
 - A `plan` holds the settings from the manifest of a pod or a container.

@@ -4,9 +4,10 @@
 attach, and a slow client delays no other. While a client is attached, the spawner (the container runtime)
 writes even partial lines to the log at once. The input goes to the container's stdin or terminal.
 
-A `PodWorker` runs one pod. A container has a name in the pod's manifest (`container`), and another in the
-runtime (`name`). Its state `is_active` while it is starting, running or stopping. A `StreamCall` is the gRPC
-stream that leads to the client. Its `receive` starts a task that passes each incoming message to a function.
+A `PodWorker` runs one pod. The variable `container` is a container's name in the pod's manifest, and `name`
+is its name in the runtime. `state.is_active` is true while the container is starting, running or stopping. A
+`StreamCall` is the gRPC stream to the client. Its `receive` starts a task that passes each incoming message
+to a function.
 """
 
 import contextlib
@@ -144,7 +145,7 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
                 await client_input.close()
             elif fd >= 0:
                 os.close(fd)
-    # These describe how the container's recent runs have ended. None matches while this run goes on.
+    # Send the exit code if this run has ended. It is in `last_termination` if the container has restarted.
     for termination in (state.termination, state.last_termination):
         if termination is not None and termination.run == run:
             await call.send(exit_code=termination.code)

@@ -210,7 +210,8 @@ def _security_warnings(spec: core.PodSpec, container: core.Container, path: str)
     if run_as_non_root and context.HasField("runAsUser") and context.runAsUser == 0:
         message = "the container may not run as root, and runAsUser is 0: it cannot start"
         yield Violation(f"{path}.securityContext", message)
-    # The effect of an unknown capability. A container without an image runs a program of the node itself.
+    # Unlike Kubernetes, Orchestra allows a container without an image, which runs a program installed on the
+    # node. An unknown capability keeps only such a container from starting.
     effect = "it has no effect" if container.image else "the container cannot start"
     for field, warning in restrictions.ignored_in_container(container):
         yield Violation(f"{path}.{field}", warning)

@@ -1,8 +1,8 @@
 """Reads and writes a master's key file, which holds its private key and the cluster's secret keys.
 
-A master is a control plane server. Its key file is a SHA-256 digest followed by a `MasterKeys` message. A
-backup's key file has the same format. A data directory without a key file belongs to an open cluster, which
-enforces no access control. All functions do blocking I/O.
+A master is a control plane server. The cluster's keys sign certificates and ServiceAccount tokens, and
+encrypt Secrets. The file is a SHA-256 digest followed by a `MasterKeys` message, also in a backup. A data
+directory without a key file belongs to a cluster without access control. All functions do blocking I/O.
 """
 
 import hashlib

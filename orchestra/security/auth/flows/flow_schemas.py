@@ -149,16 +149,16 @@ class FlowClassifier:
 
         @lru_cache(_CACHED_USERS_MAX)
         def rules_of(name: str, groups: tuple[str, ...]) -> Sequence[_Rule]:
-            # A machine that joins the cluster authenticates with a join token (like a bootstrap token). It is
-            # left out of system:authenticated, so that it does not get that group's permissions. The group is
-            # added here, because otherwise joining machines would fall to `catch-all`, which has no queue.
+            # Every user who is not anonymous matches system:authenticated here. A machine that joins the
+            # cluster with a join token (like a bootstrap token) is not in that group. Its requests would
+            # otherwise fall to `catch-all`, which rejects excess requests instead of queuing them.
             groups = groups if UNAUTHENTICATED in groups else (*groups, AUTHENTICATED)
             return [each for each in rules if each.has_subject(name, groups)]
 
         self._rules_of = rules_of
 
     def classify(self, user: User, attributes: Attributes) -> FlowClass:
-        """Returns the FlowSchema and the priority level of a request."""
+        """Returns a request's FlowSchema and priority level. The group system:masters is always exempt."""
         if user.is_superuser:
             return self.exempt
         for rule in self._rules_of(user.name, user.groups):

@@ -3,10 +3,10 @@
 It also classifies them for `connection.py`: whether a retry may succeed, and whether the request certainly
 had no effect. etcd's errors can be told apart only by their text.
 
-A `CallError` is a failed gRPC call. Its `details` is the server's message or, if the server did not answer,
-begins with a constant of the module `causes`. Its `cause` is a short explanation for users. Its `sent` is
-false if the server has certainly not processed the request. `NotProposed` is the Store's error for a request
-without any effect.
+A `CallError` is a failed gRPC call. Its `details` is the server's message. If the connection failed, it
+begins with a fixed text instead, such as `causes.NO_TLS` ("it does not speak TLS"). Its `cause` is a short
+explanation for users. Its `sent` is false if the server has certainly not processed the request.
+`NotProposed` is the Store's error for a request without any effect.
 
 Source: etcd 3.4, etcdserver/api/v3rpc/rpctypes/error.go.
 """

@@ -15,8 +15,8 @@ from orchestra_agent.runtime.spawner.linux import syscalls
 def make_like_host(layer: str, path: str) -> None:
     """Creates a directory in a layer. It and its parents get the same mode and owner as on the host.
 
-    An overlay shows a directory's mode and owner from the highest layer that has it. Without this, the layer
-    would change them for the host's directories in a lower layer.
+    The host's own file system can be a lower layer of the overlay, and a directory gets its mode and owner
+    from the highest layer that has it. So a plain mkdir of `{layer}/tmp` would hide the mode 1777 of /tmp.
     """
     prefix = ""
     for part in path.strip("/").split("/"):

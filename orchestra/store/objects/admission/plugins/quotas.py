@@ -2,8 +2,7 @@
 
 `LimitRanger` is an ordinary admission plugin. `Quotas` is called by `writes/commit.py`: the transaction that
 stores an object also adds its usage to each quota's status (a "reservation"), and fails if a quota has
-changed since it was read. `run_pure_for_kind` calls a function that has no side effects, in a thread if its
-second argument is true. Built-in kinds have their own thread queue, so they never wait for slow custom kinds.
+changed since it was read.
 
 A write first assumes that its namespace has no quota, and its transaction checks that. Only after that check
 has failed are the namespace's quotas read. So writes in a namespace without quotas need no extra read.
@@ -32,8 +31,9 @@ QUOTA_NAMESPACES_MAX: Final = 4096
 # The subresources through which an update can change an object's resource usage; "" is the object itself.
 _USAGE_SUBRESOURCES: Final = ("", "resize")
 # The work of applying LimitRanges is the number of a pod's containers times the number of quantities in the
-# ranges. Above COMBINATIONS_MAX a new pod is refused, because each default makes it larger. Above
-# _FEW_COMBINATIONS, the work is done in a thread. Ordinary pods and ranges have fewer than a hundred.
+# ranges. Above COMBINATIONS_MAX a new pod is refused, because copying the ranges' defaults into every
+# container could make it huge. Above _FEW_COMBINATIONS, `run_pure_for_kind` is told to do the work in a
+# thread, off the event loop. Ordinary pods and ranges have fewer than a hundred combinations.
 COMBINATIONS_MAX: Final = 20_000
 _FEW_COMBINATIONS: Final = 500
 _VIOLATIONS_SHOWN: Final = 100
