@@ -48,9 +48,9 @@ def attach(loop: asyncio.AbstractEventLoop) -> None:
 
 
 def report_ready(status: str) -> None:
-    """Reports that this process is ready: it has done everything that needs no other machine.
+    """Reports that this process has started.
 
-    The machine's boot waits for this.
+    The machine's boot waits for this, so call it before any long wait for other machines of the cluster.
     """
     _ServiceManager.state = f"READY=1\nSTATUS={status}\n"
     _send("")

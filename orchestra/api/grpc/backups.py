@@ -126,8 +126,8 @@ class BackupsService:
             hub = self._require_hub()
             node = volumes.node_of(volume)
             try:
-                # DATA_FOLDER has the volume's live data. With any `target`, the agent pauses the volume's
-                # pods briefly, so that the exported data is consistent. Nothing is written to COPY_FOLDER.
+                # DATA_FOLDER has the volume's live data. An export writes to no folder, but `target` must not
+                # be empty: only then does the agent pause the volume's pods briefly, for a consistent copy.
                 command = _copy_command(
                     volume, CopyCommand.EXPORT, source=volumes.DATA_FOLDER, target=COPY_FOLDER
                 )

@@ -18,7 +18,8 @@ from orchestra.aio.rpc.status import abort
 from orchestra.base.errors import BadRequest, too_many_values
 from orchestra.objects.codec.wire import count_values
 
-# Each kind of API object has its own limit on values. This is higher, so that the error names that limit.
+# The default limit. Each kind of API object also has its own limit, which is checked later. This one is above
+# all of those, so that an object that is only somewhat too large gets the error with its kind's limit.
 OBJECT_VALUES_MAX: Final = 300_000
 # A transaction of etcd's API that is not nested has fewer than 4,000 values.
 ETCD_VALUES_MAX: Final = 10_000

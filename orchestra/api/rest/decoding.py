@@ -131,8 +131,8 @@ def decode_object(
             media_type, (JSON, YAML, PROTOBUF) if custom_version is None else (JSON, YAML)
         )
     if media_type != PROTOBUF and type_.kind == "CustomResourceDefinition" and custom_version is None:
-        # Count again in protobuf, where each node of a schema counts as several values. Even copying a
-        # message with too many of them would block the event loop for long.
+        # A CRD can be within the limit as JSON and still be huge in memory, because every nested schema is a
+        # protobuf message with dozens of fields. `count_values` gives such messages extra weight.
         _check_value_count(type_, obj.SerializeToString(), values_max)
     # To Kubernetes, a field such as `workingDir: ""` is the same as no field.
     clear_zeros(obj)
@@ -140,7 +140,7 @@ def decode_object(
 
 
 def _check_value_count(type_: BodyType, encoded: bytes, values_max: int) -> None:
-    # A message has at most two values per byte, so a short one need not be counted.
+    # `count_values` never returns more than twice the number of bytes, so it can be skipped for a short body.
     may_be_over = 2 * len(encoded) > values_max
     if may_be_over and count_values(type_.message.DESCRIPTOR, encoded, values_max) > values_max:
         raise too_many_values(_BODY, values_max)

@@ -20,7 +20,7 @@ class RolePort(NamedTuple):
     protocol: str
     number: int
     role: str
-    # What the port is for, such as "the master's API". Messages put it between "which" and "needs".
+    # What needs the port, for messages such as "nginx has TCP port 80, which {use} needs".
     use: str
 
     def __str__(self) -> str:

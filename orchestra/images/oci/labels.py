@@ -16,9 +16,9 @@ BUILT_BY: Final = "orchestra.dev/built-by"
 PUSH: Final = "push"
 # The PATH of a container whose image sets none. Pushed Python packages find the node's python3 there.
 DEFAULT_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-# BUILT_FOR is an annotation of an OCI image index. It has the value NODES if the index has an image for each
-# combination of platform, Python and C library that the cluster's nodes had at the time. Pushing again then
-# adds images for the combinations of newer nodes.
+# BUILT_FOR is an annotation of an OCI image index. It has the value NODES if `orchestra push` chose the
+# platforms from the cluster's nodes, because the user named none. If a node then finds no suitable image in
+# the index, its error message advises the user to run `orchestra push` again.
 BUILT_FOR: Final = "orchestra.dev/built-for"
 NODES: Final = "nodes"
 # On a node, these labels name the installed Python and C library. On an image, and on its entry in an index,

@@ -81,7 +81,8 @@ async def collect(records: ImageRecords, pieces: ReplicatedPieces, now: int) -> 
         return
     ops = plan(found.values(), await _used_keys(records, pieces, found, revision), now)
     for at in range(0, len(ops), RECORDS_PER_TRANSACTION):
-        # Writing REMOVALS_KEY makes a concurrent push check again that the records which it has read exist.
+        # A concurrent push may have seen a blob's record that this batch deletes. The push commits its
+        # manifest only if REMOVALS_KEY has not been written since, and otherwise checks its blobs again.
         batch = [*ops[at : at + RECORDS_PER_TRANSACTION], Put(REMOVALS_KEY, b"")]
         # The first argument is the transaction's condition: no record has been written after `revision`.
         done = await records.store.commit([unwritten_since(PREFIX, revision)], batch)

@@ -64,8 +64,8 @@ class Resource:
 
     # The deprecation warning that every request for this form gets, or "".
     warning = ""
-    # A cache key that distinguishes this form from those made from earlier states of the kind's
-    # CustomResourceDefinition. It is 0 for a built-in form, which never changes.
+    # A number for use in cache keys. Each custom form gets a new one when it is built, so that cached results
+    # are not reused after its CustomResourceDefinition has changed. It is 0 for a built-in form.
     serial = 0
     # A custom kind's `selectableFields`: what field selectors support besides the name and the namespace.
     selectable: tuple[str, ...] = ()
@@ -127,9 +127,10 @@ class Resource:
         return False
 
     def adopt(self, obj: ObjectT) -> ObjectT:
-        """Returns a newly decoded object. A built-in form leaves it unchanged.
+        """Marks a just decoded `obj` as being of this form, in place, and returns it.
 
-        A custom form sets its apiVersion, kind, plural and scope, as all custom kinds have one message class.
+        A built-in form has nothing to do. All custom kinds share one protobuf class, so a custom form sets
+        the object's apiVersion, kind, plural and scope.
         """
         return obj
 

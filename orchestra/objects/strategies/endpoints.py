@@ -4,9 +4,9 @@ An Endpoints object lists all addresses behind a Service. It is the predecessor 
 class in `strategy.py` documents each attribute and hook of a strategy.
 
 A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes, such as
-those through Orchestra's gRPC API, just get a warning, because Orchestra 0.4.0 accepted such objects. Syntax
-checks (`names.*` and `*_problem`) return an error message, or None if the text is valid. `errors.check`
-applies one to a value, and returns whether it passes.
+those through Orchestra's gRPC API, just get a warning, so that manifests which the older release 0.4.0
+accepted keep working. Syntax checks (`names.*` and `*_problem`) return an error message, or None if the text
+is valid. `errors.check` applies one to a value, and returns whether it passes.
 """
 
 from collections.abc import Iterator, Sequence
@@ -75,7 +75,7 @@ class EndpointsStrategy(Strategy[core.Endpoints]):
             if not subset.addresses and not subset.notReadyAddresses:
                 errors.required(path, "must specify `addresses` or `notReadyAddresses`")
             for field in ("addresses", "notReadyAddresses"):
-                # A slice is faster to iterate than the repeated field itself.
+                # `[:]` copies the protobuf repeated field to a list, which is faster to iterate over.
                 for number, address in enumerate(getattr(subset, field)[:]):
                     if not _is_trivially_valid(address):
                         _validate_address(errors, address, f"{path}.{field}[{number}]")

@@ -4,7 +4,8 @@ An Event reports something that happened to an object. The store deletes it afte
 `strategy.py` documents each attribute and hook of a strategy.
 
 A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes, such as
-those through Orchestra's gRPC API, just get a warning, because Orchestra 0.4.0 accepted such objects.
+those through Orchestra's gRPC API, just get a warning, so that manifests which the older release 0.4.0
+accepted keep working.
 """
 
 from collections.abc import Sequence

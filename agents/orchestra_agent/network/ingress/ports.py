@@ -1,15 +1,16 @@
 """Chooses the addresses and ports on which the ingress proxy listens, without taking any from other programs.
 
-A front is one port that Ingresses or a Gateway need (`Front` in `routes_v1.proto`). A front with a
-`target_port` is behind a Gateway's Service, and must listen on exactly that port. Any other front prefers its
-own port. It moves to a substitute, such as 8080 for 80, if the agent may not bind that port or another front
+A *front* (`Front` in `routes_v1.proto`) is a listener of the proxy, for Ingresses or for a Gateway. Its
+`port` is the port that clients call. If a Gateway's Service forwards that traffic to another port of the
+node, that is the front's `target_port`, and the proxy must listen exactly there. Any other front prefers its
+`port`. It moves to a substitute, such as 8080 for 80, if the agent may not bind that port or another front
 has it. If a pod or another program has the port, the front waits for it, except in a local cluster.
 `listening.py` calls this module, in the node's daemon (the agent). An `Address` is a pair (host, port).
 
 The nodes of a local cluster (`orchestra up`) share a machine, each on its own loopback address, but browsers
-look for NAME.localhost at 127.0.0.1 and ::1. So such a cluster uses only ports on which one of its nodes can
-listen at localhost too. The agents decide which node that is with locks: abstract Unix sockets, which the
-kernel releases when their process exits.
+look for NAME.localhost at 127.0.0.1 and ::1. So one of the nodes also listens on those two addresses, and a
+front moves to a substitute if its port is taken there. The agents decide which node that is with locks:
+abstract Unix sockets, which the kernel releases when their process exits.
 """
 
 import contextlib
@@ -77,8 +78,8 @@ class PortChooser:
         # For each address that another program has used: a message that names the program, and when it was
         # last seen there.
         self._used_by_others: dict[Address, tuple[str, float]] = {}
-        # The localhost ports of other clusters on this machine. They are left to those clusters even while
-        # these have no Ingress or Gateway route, and so do not listen.
+        # The ports that another local cluster on this machine was seen to serve on localhost. A front that
+        # has moved to a substitute does not try such a port again, as that cluster may need it again later.
         self._other_clusters_ports: set[int] = set()
         # For each port that this node serves on localhost, the sockets that lock it.
         self._localhost_locks: dict[int, list[socket.socket]] = {}
@@ -187,6 +188,7 @@ class PortChooser:
         if port in self._host_ports:
             raise _PortUnavailable(f"pod {self._host_ports[port]} has it as a hostPort")
         if port in self._used:
+            # Another front has this port of the node. The message names the port that its clients call.
             raise _PortUnavailable(f"it stands for port {self._used[port]}", is_lasting=True)
         is_local = ip_address(self._address).is_loopback
         hosts = (self._address,) if front.target_port or is_local else WILDCARD_ADDRESSES

@@ -5,9 +5,9 @@ certain time. A pod with the annotation `orchestra.dev/at-most-one` is "leased":
 holds the lease.
 
 Each heartbeat that a master acknowledges renews the lease. Shortly before it expires, the node agent stops
-the leased pods gracefully. When it expires, the spawner kills their remaining processes, and the master may
-replace the pods on other nodes. The spawner is the container runtime's process, so this works even if the
-agent is dead. All times are by CLOCK_BOOTTIME.
+the leased pods gracefully. When it expires, the master may replace the pods on other nodes, and the *spawner*
+kills their remaining processes. The spawner is a separate process, the parent of all containers, and
+`Runtime` is its client. It enforces the expiry even if the agent is dead. All times are by CLOCK_BOOTTIME.
 """
 
 import asyncio

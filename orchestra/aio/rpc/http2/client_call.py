@@ -190,8 +190,8 @@ class ClientCall:
             self._writing = connection.loop.create_task(self._write_all(request))
         self._wake()
         if len(connection.http2.streams) == 1:
-            # The connection was idle, and the server may have closed it unnoticed. If the event loop polls
-            # the socket first, it finds that out before the request is sent, so the call can be retried.
+            # The connection was idle, and the server may have closed it meanwhile. So let the event loop read
+            # the socket before sending. If it is closed, the call fails as not sent, and is safe to retry.
             connection.flush_after_poll()
         else:
             connection.flush_soon()

@@ -132,9 +132,12 @@ class DefinitionsReconciler:
 class CleanupReconciler:
     """Deletes the custom objects of a deleted definition, and then removes the definition's finalizer.
 
-    No object can be created meanwhile: a create is refused if the master's cache shows that the definition is
-    being deleted, and it commits only if the stored definition has the cached revision. `is_collecting`
-    returns whether the garbage collector still has to handle dependents whose owners are of a given kind.
+    No new custom object can appear meanwhile. A master refuses to create one if its cached definition is
+    being deleted. If that cache is stale, the write fails, because its transaction checks the definition's
+    revision.
+
+    `is_collecting` returns whether the garbage collector still has to handle dependents whose owners are of a
+    given kind.
     """
 
     def __init__(self, context: ControllerContext, is_collecting: Callable[[Kind], bool]) -> None:
@@ -190,8 +193,8 @@ class CleanupReconciler:
             if empty_for_ns < _GARBAGE_COLLECTION_WAIT_NS and self._is_collecting(kind):
                 return ReconcileResult(requeue_after_ns=_GARBAGE_COLLECTION_POLL_NS)
         if len(definition.metadata.finalizers) > 1:
-            # Without another finalizer the definition disappears at once, so no client would see the
-            # condition Terminating change, and writing a large definition is expensive.
+            # Another finalizer keeps the definition visible, so report that the cleanup is done. Otherwise
+            # the next line makes it disappear, and this expensive write would be wasted.
             await self._write_condition(definition, _NEVER_ESTABLISHED if kind is None else _COMPLETED)
         await remove_finalizer(self._objects, definition, CLEANUP_FINALIZER)
         return DONE

@@ -9,8 +9,9 @@ evicts the chosen pods. The command `orchestra why`, which explains why a pod is
   totals (sign 1) or subtract it (sign -1). `view.without` subtracts pods during a `with` block.
 - The "cycle" runs the scheduler's filters on the view. Its `potential_nodes` are the nodes where evicting
   pods might help. `fits_beside_pods` runs the filters for capacity, affinity and spread on one node.
-- An "exclusion" is an affinity or spread rule with the nodes that it rules out. Its `counter` counts the pods
-  that it selects, which `counter.query` describes. `is_resolvable` says that evicting pods may satisfy it.
+- An "exclusion" has the `nodes` that one affinity, anti-affinity or spread rule forbids for the pending pod.
+  `counter.query` is the rule's pod selector, and `counter` counts the matching pods in each topology domain.
+  `is_resolvable` is whether evicting pods may satisfy the rule.
 - A "budget" is a PodDisruptionBudget.
 - `Steps` is a generator that yields wherever its work may be paused, and `finish` runs one to its end.
 """
@@ -111,7 +112,7 @@ def choose_preemption_in_steps(
         # Evictions can satisfy a rule only on a node that has some of the pods that the rule counts.
         nodes &= ~exclusion.nodes | (exclusion.counter.nodes_with_pods() if exclusion.counter else 0)
     ordered = sorted(cycle.nodes_of(nodes), key=lambda node: node.name != first)
-    # A pod that is too large for every node must not cost a dry run with all pods of the cluster.
+    # Skip the nodes that are too small even when empty, since simulating evictions is expensive.
     large_enough = (
         n for n in ordered if all(amount <= n.allocatable.get(name, 0) for name, amount in shape.requests)
     )
@@ -136,11 +137,11 @@ def _select_victims_on_node(
 ) -> Preemption | None:
     """Removes all occupants in a dry run, and then reprieves as many as fit, the most important first.
 
-    If the pod's required affinity would fail without the occupants, those that match it are never victims.
-    The view is unchanged afterwards.
+    The pending pod may have a required affinity that only some occupants satisfy. Then the occupants that
+    match all its required affinity terms are never victims. The view is unchanged afterwards.
     """
     view = cycle.view
-    # A positive weight means affinity, as opposed to anti-affinity. A scope selects the term's pods.
+    # A term's `scope` is its label selector and its namespaces. Anti-affinity terms have a negative weight.
     affinity_scopes = [term.scope for term in shape.rules.terms if term.is_required and term.weight > 0]
     # Each rule that excludes this node must count at least one occupant, or no eviction can satisfy it.
     queries = [

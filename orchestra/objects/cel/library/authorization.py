@@ -6,9 +6,11 @@ account to authorize, or None for the user who made the request.
 
 Classes such as `PathCheck` are the values in such a chain, and constants such as PATH_CHECK are their CEL
 types. `method` declares a CEL method by its name, parameter types (the receiver first), result type and
-implementation, and optionally a function that computes its cost in Kubernetes' measure. An implementation
-first gets the `EvalRun`, the current evaluation. Besides cost, that limits "work", Orchestra's own count for
-operations that take time or memory although they have little or no cost.
+implementation, and optionally a function that computes its CEL cost, as Kubernetes counts it.
+
+An implementation's first argument is an `EvalRun`, the state of the current evaluation. An evaluation has two
+budgets: one for CEL cost, and one for "work", which `charge_work` spends. Orchestra adds the second to limit
+operations that take time or memory although Kubernetes gives them little or no cost.
 """
 
 from dataclasses import replace

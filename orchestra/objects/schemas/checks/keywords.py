@@ -42,7 +42,7 @@ def check_keyword(errors: FieldErrors, schema: Props, path: str, keyword: str, v
 def _is_json(raw: bytes) -> bool:
     """Whether the bytes are JSON with finite numbers and at most DEPTH_MAX levels of nesting."""
     try:
-        # This is like `json.loads`, but a large document in a worker thread does not hold the GIL for long.
+        # `large_json.loads` returns the same as `json.loads`, but avoids holding the GIL for long.
         level = [large_json.loads(raw or b"null")]
     except (ValueError, RecursionError):
         return False

@@ -79,8 +79,7 @@ async def delete_matching(
 async def remove_unreadable(store: GuardedStore, kind: Kind[ObjectT], kv: KeyValue) -> ObjectT:
     """Deletes a key whose value cannot be decoded, and returns an object with only its name.
 
-    `store` is the key-value store. Its calls have deadlines, and its writes fail if this process was the
-    leader and has been replaced.
+    `store` is the cluster's key-value store, which is like etcd.
     Raises: Conflict if the value is decodable after all, or has changed since it was read.
     """
     obj = name_only(kind, kv.key)

@@ -80,7 +80,7 @@ class PodWriter(ApplyingWriter):
         `cause` has the reason for the pod's condition DisruptionTarget. The default is the Eviction API's.
         Raises: the errors of `delete`, and TooManyRequests if a budget forbids the eviction.
         """
-        # With `is_delete`, webhooks see a DELETE of the pod instead of an Eviction.
+        # The scheduler's preemption sets `is_delete`, so that webhooks see a DELETE and not an Eviction.
         if not cause.is_delete:
             # Webhooks run before the budgets are checked, because some operators use an eviction webhook as
             # the signal to move the pod themselves.
@@ -141,7 +141,8 @@ class PodWriter(ApplyingWriter):
             )
             resource = POD if is_subresource else _BINDINGS
             subresource = "binding" if is_subresource else ""
-            # The cached webhook configurations suffice, because the write of the pod fails if they are stale.
+            # `trusts_cache` skips rereading the webhook configurations if no cached one matches. That is
+            # safe: if they have changed, the transaction that writes the pod fails, and is retried.
             binding: core.Binding = await self.review_dispatcher.review_subresource(
                 resource,
                 subresource,

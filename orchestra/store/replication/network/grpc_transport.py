@@ -113,13 +113,13 @@ class GrpcTransport:
                 link.send(message)
 
     def report_on_time(self, term: int, leader: int) -> None:
-        """Records that the event loop is not overloaded. Call it regularly.
+        """Resets a watchdog for the event loop. The member calls it at each Raft heartbeat interval.
 
-        If the next call is late, a thread tells the peers that this member is busy but alive, which prevents
-        needless elections (see `busy_notifier.py`). A leader tells all peers, and a follower its leader.
-        `leader` is 0 if there is none.
+        If the next call is late, the event loop is blocked. A thread then tells the peers that this member is
+        busy but alive, which prevents needless elections (see `busy_notifier.py`). A leader tells all peers,
+        and a follower its leader. `leader` is 0 if there is none.
         """
-        # A link that gets the term 0 tells its peer nothing.
+        # Passing 0 as the term turns off these notifications for that peer.
         leads = self._identity is not None and leader == self._identity.member
         for peer, link in self._links.items():
             link.report_on_time(term if leads or peer == leader else 0)
@@ -209,8 +209,8 @@ class GrpcTransport:
     def _on_stream_opened(self, peer: int, addresses: Sequence[str]) -> None:
         """Handles a new stream from a peer. Its announced `addresses` are tried if the known ones fail.
 
-        It also opens a link to a caller that this member's log does not list yet. That caller may be a new
-        leader, and then only it can send this member the entry that added it.
+        It also opens a link to a caller that is not in this member's membership. The caller may have joined
+        and become the leader while this member's log was behind, and this member must answer it to catch up.
         """
         link = self._links.get(peer)
         if link is not None:

@@ -32,9 +32,9 @@ def _auto_update(obj: ApiObject) -> bool | None:
 
 
 def is_outdated_default(obj: ApiObject) -> bool:
-    """Whether an object that is not a default of this release should be deleted.
+    """Whether to delete an object that is not among the defaults of this Orchestra release.
 
-    That is so if its annotation marks it as owned by the control plane, because then another release made it.
+    If its annotation AUTO_UPDATE is true, it is taken for a leftover default of another release, and deleted.
     """
     return bool(_auto_update(obj))
 

@@ -63,9 +63,10 @@ class DaemonRollout:
         self._counts: Counter[str] = Counter()
         # The number of nodes that count against maxUnavailable or maxSurge.
         self._in_update = 0
-        # The nodes whose plans have actions, and the nodes whose old pod waits to be replaced. Both are
-        # served in order. A node keeps its place, so a write that timed out, and may still succeed, is
-        # repeated for the same node and not for an additional one.
+        # Two queues: the nodes whose plans have actions, and the nodes whose old pod waits to be replaced.
+        # Planning a node again does not change its position. So if creating or deleting a pod times out, the
+        # next reconcile picks the same node. Picking another one could exceed maxUnavailable or maxSurge,
+        # because the request that timed out may still take effect.
         self._plans_with_actions: OrderedDict[str, DaemonNodePlan] = OrderedDict()
         self._outdated: OrderedDict[str, core.Pod] = OrderedDict()
         # For nodes whose pods keep failing: the delay of the next replacement.

@@ -62,7 +62,10 @@ LIMITS: Final[Mapping[str, ClusterLimit]] = {
 
 
 class ClusterLimits(Plugin):
-    """Refuses an API request that takes the cluster over one of LIMITS."""
+    """Refuses an API request that takes the cluster over one of LIMITS.
+
+    `store` is the cluster's key-value store, which is like etcd.
+    """
 
     def __init__(self, store: GuardedStore, decoder: ObjectDecoder) -> None:
         self._store = store
@@ -108,8 +111,8 @@ class ClusterLimits(Plugin):
         changed = await self._store.range(_range_of(kind, after=revision))
         counts = dict(known)
         for kv in changed.kvs:
-            # Decoding many objects would block the event loop, so this pauses once a time budget is spent.
-            # `for_response` selects the budget of long API calls, which do not queue behind controllers.
+            # Decoding many objects would block the event loop, so let other tasks run now and then. With
+            # `for_response`, this task resumes without waiting in line behind the controllers' tasks.
             await yield_if_due(for_response=True)
             try:
                 counts[kv.key] = count(self._decoder.decode(kind, kv))
