@@ -92,8 +92,8 @@ def _replace(path: "Path", data: bytes) -> None:
             os.chmod(name, stat.S_IMODE(before.st_mode))
             made = os.stat(name)
             if (before.st_uid, before.st_gid) != (made.st_uid, made.st_gid):
-                # Keep the file's owner, as under sudo. If that is not permitted, `write_file` overwrites the
-                # file in place.
+                # Keep the owner, so that a command run with sudo does not give the user's file to root. If
+                # chown is not permitted, `write_file` overwrites the file in place.
                 os.chown(name, before.st_uid, before.st_gid)
         os.replace(name, path)
     except BaseException:

@@ -1,4 +1,7 @@
-"""Finds the kubeconfig files that kubectl reads. `orchestra up` imports it at each start, so it is small."""
+"""Finds the kubeconfig files that kubectl reads.
+
+Keep its imports few: `orchestra up`, which runs a local cluster, imports this module each time it starts.
+"""
 
 import contextlib
 import os

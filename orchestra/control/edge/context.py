@@ -4,9 +4,12 @@ It exists only in the leader, the master (control plane server) that runs the co
 routing rules ("routes") into `Edge.table`, and `Edge.run` sends the changes of that table to the agent
 (kubelet) of each node that runs the HTTP proxy. `loader.py` creates the Edge.
 
-Terms from `routes_v1.proto`: a front is a port on which the proxies listen. A piece is the unit in which the
-table is sent: one front, one host with its rules, or one certificate. A source is the object that defines a
-route, named KIND/NAMESPACE/NAME. The table merges the routes of all sources into pieces.
+Terms from `routes_v1.proto`:
+
+- A *front* is a port on which the proxies listen, such as the one for HTTPS.
+- A *source* is an object that defines routes, such as an Ingress. Its name is KIND/NAMESPACE/NAME.
+- A *piece* is the part of the table that one update carries: one front, one certificate, or one host name
+  with its rules. The table merges the rules of all sources for that host name.
 """
 
 import asyncio
@@ -64,11 +67,12 @@ class Edge:
         # Connects the table to the agents' sessions, their gRPC streams to this master. Each session has an
         # outbox: its queue of updates.
         self._feed = feed
-        # Called with the names of the fronts that may now be served by different nodes (see
-        # `proxies.front_status`). None stands for all fronts.
+        # Called with the names of fronts when the set of nodes that listen on them may have changed. None
+        # stands for all fronts.
         self.front_status_changed: CallbackSignal[[Collection[str] | None]] = CallbackSignal()
-        # Called with the name of a source whose conflicts with other sources have changed, or with the name
-        # of a source or certificate when a proxy's reason for refusing it has changed.
+        # Called with the name of a source or a TLS Secret that is newly rejected, no longer rejected, or
+        # rejected for another reason. The table rejects routes that conflict with another source's, and a
+        # proxy rejects routes and certificates that it cannot load.
         self.rejections_changed: CallbackSignal[[str]] = CallbackSignal()
         self._has_changes = asyncio.Event()
         self._is_flushed = asyncio.Event()

@@ -48,7 +48,7 @@ _TICK_SECONDS: Final = 1.0
 # The shortest pause between two publications, and the longest that throttling adds.
 _PAUSE_SECONDS_MIN: Final = 0.04
 _PAUSE_SECONDS_MAX: Final = 2.0
-# Each second of CPU time is paid for by this many seconds of waiting, which bounds the overview's CPU share.
+# Throttling waits this many seconds for each second of CPU time, which bounds the overview's CPU share.
 _WAIT_FACTOR: Final = 20
 # Up to this much idle time counts as waiting done in advance, so that a short burst of work delays nothing.
 _BURST_SECONDS: Final = 5.0
@@ -100,12 +100,13 @@ class OverviewPublisher:
         # The total usage of all nodes, and the number of times that it was refreshed, once in LOADS_SECONDS.
         self.used = pb.Amounts()
         self.usage_version = 0
-        # A cache of the current state's summaries, which streams with the same request and permissions share.
+        # Caches the overview's summary (counts by health, and the worst problems) until the next publication.
+        # Streams with the same request and permissions share an entry.
         self.summaries: dict[object, pb.Summary] = {}
-        # The CPU time since the last throttling. Streams add their own time, so that it is paid for too.
+        # The CPU time that the publisher and the streams have used since the last call of `_throttle`.
         self.spent_seconds = 0.0
-        # The event loop's time by which the CPU time so far is paid for.
-        self._paid_at = -_BURST_SECONDS
+        # The event loop time until which `_throttle` waits. It is in the past if no wait is needed.
+        self._throttled_until = -_BURST_SECONDS
         self._viewers = 0
         self._has_viewer = asyncio.Event()
         # Completes at the next publication. Its result is False if the publisher has stopped.
@@ -230,10 +231,10 @@ class OverviewPublisher:
         """Waits between two publications: briefly, or longer if the overview has used too much CPU time."""
         await asyncio.sleep(_PAUSE_SECONDS_MIN)
         now = asyncio.get_running_loop().time()
-        paid_at = max(self._paid_at, now - _BURST_SECONDS) + self.spent_seconds * _WAIT_FACTOR
-        self._paid_at = min(paid_at, now + _PAUSE_SECONDS_MAX)
+        until = max(self._throttled_until, now - _BURST_SECONDS) + self.spent_seconds * _WAIT_FACTOR
+        self._throttled_until = min(until, now + _PAUSE_SECONDS_MAX)
         self.spent_seconds = 0.0
-        await asyncio.sleep(self._paid_at - now)
+        await asyncio.sleep(self._throttled_until - now)
 
     @property
     def _state_besides_index(self) -> tuple[object, ...]:
@@ -266,8 +267,8 @@ class OverviewPublisher:
     async def _poll_masters(self) -> None:
         # `members` are those of the masters' Raft group. There are none with an external etcd.
         members = self._masters.members()
-        # The empty mapping stands for the other masters' own lists of members, which are not fetched here.
-        self.master_findings = list(master_findings(members, {}))
+        # `views` would have what each master reports about itself, but the masters are not asked here.
+        self.master_findings = list(master_findings(members, views={}))
         self.masters = [
             pb.Master(
                 name=each.name or each.id,

@@ -53,8 +53,7 @@ from orchestra.images.workspace import BuildWorkspace
 NO_BUILDER: Final = "none"
 _APP: Final = "app"
 _PACKAGES: Final = "app/.packages"
-# The platform of an image that runs anywhere. Its config has to name an architecture, but nodes choose by the
-# index only.
+# The platform of an image that runs anywhere. An OCI image config must name an architecture, hence "unknown".
 _ANY_PLATFORM: Final = Platform("linux", "unknown")
 # The annotation of an index that was built for the platforms of the cluster's nodes, as the user named none.
 _FOR_NODES: Final = {labels.BUILT_FOR: labels.NODES}
@@ -71,7 +70,7 @@ class Recipe(NamedTuple):
     # The version of Python on the nodes, such as "3.12".
     python: str = ""
     base: ImageTree | None = None
-    # Whether `base` comes from the control plane's built-in registry. Only then is its `labels.BASE` kept.
+    # Whether `base` comes from the built-in registry of the masters (the control plane servers).
     base_is_from_masters: bool = False
     # The program that builds the folder's Dockerfile: "" for any, or NO_BUILDER to ignore that file.
     builder: str = ""
@@ -147,7 +146,8 @@ async def build_and_check(recipe: Recipe, workspace: BuildWorkspace) -> BuildRep
     variants = await _build_variants(recipe._replace(python=python), contents, cluster, workspace)
     is_for_nodes = not (recipe.platforms or binary)
     image = _join_variants(variants, _FOR_NODES if is_for_nodes else {})
-    # This is what a node needs beyond what the index declares. A node that lacks it only causes a warning.
+    # A requirement that the image may not declare: the C library of a native binary, or the version given
+    # with --python. The user is warned about nodes that seem to lack it, but they do not refuse the image.
     also_needed = binary if recipe.base is None else None
     if recipe.python and not named and any(each.binds_python for each in variants):
         also_needed = NodeTarget(_ANY_PLATFORM, recipe.python)
@@ -309,8 +309,8 @@ async def _build_variant(
             built_for = install_target._replace(libc=compiled.libc)
             binds_python = compiled.binds_python
             if compiled.names:
-                # A user who names a version may run the program with another Python than the node's python3,
-                # so that version is not required of the node.
+                # With --python, the node's python3 need not have that version, because the program may be run
+                # with another interpreter on the node.
                 needed_python = install_target.python if binds_python and not recipe.python else ""
                 needs = built_for._replace(python=needed_python)
         elif compiled.binds_python and not target.python:
@@ -335,8 +335,9 @@ async def _build_variant(
 def _join_variants(variants: Sequence[_Variant], annotations: Mapping[str, str]) -> ImageTree:
     """Returns one image that runs anywhere, or an index in which each node finds its variant.
 
-    A variant that needs less than it was built for is listed again at the end with its minimum needs, for
-    other kinds of nodes that join later.
+    Each variant is listed for the kind of node that it was built for, and again with only its `needs` if
+    those differ. For example, one built for Python 3.12 whose packages work with any version is also listed
+    without a version, so that a node with Python 3.13 that joins later can run it.
     """
     if len({each.image.data for each in variants}) == 1 and not variants[0].needs:
         return variants[0].image.with_target(None)
@@ -404,8 +405,8 @@ async def _base(recipe: Recipe, node_kind: NodeTarget) -> tuple[dict[str, Any], 
     if len(diff_ids) != len(blobs):
         raise BuildError(f"the base has {len(blobs)} layers, but {len(diff_ids)} diff ids")
     if not recipe.base_is_from_masters:
-        # Nodes let an image from the masters use the node's own files as its base. An image from elsewhere
-        # must not gain that trust through its label.
+        # The label BASE gives a container access to the node's files, so nodes honor it only on images from
+        # the masters' registry. The new image goes there, so it must not inherit it from a third-party base.
         member(member(config, "config", dict), "Labels", dict).pop(labels.BASE, None)
     return config, list(map(BuiltLayer, map(_as_oci, blobs), diff_ids))
 

@@ -5,8 +5,8 @@ The object store (`orchestra.store.objects`) calls these functions. A create run
 `validate_update` or `validate_status_update`. The rules that are specific to a kind are in its strategy, its
 module in `orchestra.objects.strategies`. No function here changes the object that it is given.
 
-The names for deletions come from `deletion.py`, and are only re-exported. `plan_delete` returns a
-`DeletePlan`, which says what a delete request does to an object now.
+`DeletePlan`, `plan_delete`, `check_preconditions` and `is_ready_for_removal` serve delete requests. They are
+only re-exported here, from `deletion.py`.
 
 A protobuf field can be unset or hold its zero value, and to Kubernetes both often mean the same. `same`
 compares messages while ignoring that difference. `keep_form` removes the difference, by giving the new object
@@ -221,8 +221,8 @@ def _content_replaced(kind: Kind, new: Any, old: Any, now_ns: int) -> Any:
     strategy = strategy_of(kind)
     strategy.prepare_update(updated, old, now_ns)
     if kind in SCALE_TO_ZERO_KINDS and (ASLEEP in old.metadata.annotations or ASLEEP in metadata.annotations):
-        # The annotation ASLEEP marks a workload that was scaled to zero because it was idle. That state ends
-        # if this update sets the replicas or changes the template. SCALE_TO_ZERO_KINDS support the feature.
+        # ASLEEP is the annotation of a workload that Orchestra has scaled to zero because it was idle. This
+        # ends that state if the update sets the replicas or changes the template.
         from orchestra.objects.workloads.scale_to_zero_updates import update_sleep_state
 
         update_sleep_state(updated, old)
@@ -230,8 +230,8 @@ def _content_replaced(kind: Kind, new: Any, old: Any, now_ns: int) -> Any:
         # The only differences are defaults that were introduced after the object was stored.
         updated.spec.CopyFrom(old.spec)
     yield_to_loop_thread()
-    # With `is_new_generation`, a kind counts some changes of metadata too, such as a Deployment's
-    # annotations.
+    # `is_new_generation` is true for changes of metadata that also increment the generation, such as a change
+    # of a Deployment's annotations.
     if _has_generation(kind) and (
         _content_differs(kind, updated, old) or strategy.is_new_generation(updated, old)
     ):

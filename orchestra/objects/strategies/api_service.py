@@ -25,8 +25,8 @@ class ApiServiceStrategy(Strategy[APIService]):
     # update must have a resourceVersion, and a write of the status changes no labels or other metadata.
     update_requires_resource_version = True
     metadata_writable_via_status = ()
-    # The name check that all kinds share then only requires the name to fit into a URL path. `validate`
-    # checks the rest.
+    # The generic check of metadata.name only requires a valid URL path segment. `validate` below requires
+    # the form VERSION.GROUP.
     name_syntax = "path_segment"
     has_generation = False
     columns = ("NAME", "SERVICE", "AVAILABLE", "AGE")

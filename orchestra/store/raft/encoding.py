@@ -10,8 +10,9 @@ The fields are copied one to one, and `model.py` explains each of them. These ar
 - `outgoing` has the old voters during a membership change, and `context` the members' names and addresses.
 - `hint_index` and `hint_term` tell the leader where to try next after a refusal.
 - `round` numbers the heartbeats that linearizable reads wait for.
-- `received`, in a HeartbeatResponse, is the index of the follower's last matching entry if that is not on
-  disk yet. In a SnapshotResponse, it is the number of chunks that are on disk.
+- `HeartbeatResponse.received` lets the leader keep sending to a follower whose disk is slow. It is the index
+  of the last entry that the follower has accepted, or 0 if the follower has already written that to disk.
+- `SnapshotResponse.received` is the number of the snapshot's chunks that the follower has written to disk.
 - `stalled` means that the follower's disk is full or hangs.
 - `cold` means that the follower's API server is still filling its caches, so it is a poor next leader.
 - `pre` marks a pre-vote, and `transfer` an election during a leadership transfer.

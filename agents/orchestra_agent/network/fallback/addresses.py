@@ -1,8 +1,8 @@
 """Assigns each Service a loopback address and ports, for nodes on which cluster IPs do not work.
 
 On a node without a pod network, pods share the machine's network and have no IP addresses of their own. The
-agent's userspace proxy then serves each Service at an address in the agent's *block*, 127.<block>.0.0/16.
-`services.py` calls this module to decide where.
+userspace proxy of the agent (the node's daemon) then serves each Service at an address in 127.<block>.0.0/16.
+`block` is a number that differs between the agents of one machine. `services.py` calls this module.
 
 While the proxy listens on a port, even at a single loopback address, no other program can bind that port at
 0.0.0.0. So the proxy uses the Service's own port, the one in its spec, only if no other program needs it.
@@ -60,8 +60,8 @@ class LoopbackPlan:
     host: str
     # For each port of the Service, where clients are told to connect: its substitute if it has one.
     advertised: list[tuple[ProxyPort, core.ServicePort]] = field(default_factory=list)
-    # Where the proxy listens. An advertised place is missing if the Service has no endpoint yet, or if a pod
-    # listens on the port or is about to.
+    # Where the proxy listens. It does not listen on the Service's own port while the Service has no endpoint,
+    # or if a pod listens on that port or is about to. That port may still be in `advertised`.
     listening: list[tuple[ProxyPort, core.ServicePort]] = field(default_factory=list)
     # A copy of `Assignment.ceded`.
     ceded: dict[str, str] = field(default_factory=dict)
@@ -131,7 +131,7 @@ class LoopbackAddresses:
             if error == errno.EACCES:
                 assignment.ceded[name] = "only root may listen on it"
             elif (service.metadata.namespace, service.metadata.name) == KUBERNETES_SERVICE:
-                # Every cluster has default/kubernetes, so port 443 would be taken on every machine.
+                # This Service always exists, so its port 443 would otherwise be blocked on all such nodes.
                 assignment.ceded[name] = "the machine's web server may need it"
             elif pod_hosts:
                 # The Service's own pods use the port. A pod that listens at 0.0.0.0 also answers at the
@@ -144,8 +144,8 @@ class LoopbackAddresses:
                     taken = {*assignment.substitutes.values(), *(each.port for each in ports.values())}
                     assignment.substitutes[name] = self._choose_substitute(own, taken)
             # Until there is an endpoint, it is unknown whether the Service's own pods need the port, so the
-            # proxy does not take it. A Service that can scale to zero (`service_may_sleep` reads that from an
-            # annotation of its slices) is an exception: only a connection starts its pods.
+            # proxy does not take it. But if the Service's workload is scaled to zero when idle
+            # (`service_may_sleep`), the proxy must listen: an incoming connection is what starts the pods.
             elif error != errno.EADDRINUSE and (
                 any(each.endpoints for each in slices) or service_may_sleep(slices)
             ):
@@ -230,4 +230,5 @@ def _local_endpoints_on(place: ProxyPort, slices: Collection[discovery.EndpointS
         for endpoint in slice_.endpoints
         for host in endpoint.addresses[:1]
     }
+    # `is_assigned` tells whether an IP address belongs to this machine.
     return set(filter(is_assigned, hosts))

@@ -8,9 +8,9 @@ I/O.
 The rules are fixed: policies and pods change only the elements. The first packet of a connection takes the
 same look-ups however many policies there are:
 
-1. The maps `members` and `ranges` give the remote address a *class*. Addresses have the same class if the
-   same pod selectors match them (`members`), or the same ipBlocks (`ranges`). All addresses also have
-   ANY_CLASS. Steps 2 and 3 are tried for each of these classes.
+1. The remote address is mapped to *classes*. A class is a number for a group of addresses that policies treat
+   alike. The map `members` groups pods that the same selectors match, and `ranges` groups addresses that the
+   same ipBlocks match. Every address also has ANY_CLASS. Steps 2 and 3 are tried for each class.
 2. The map `ingress` or `egress` leads from the class and the pod's network device to the number of a set of
    ports.
 3. The set `ports`, and those such as `tcp_ranges`, tell whether that set of ports has the packet's port.
@@ -140,7 +140,11 @@ def _lines(*lines: str) -> str:
 
 
 def _sets() -> str:
-    """Returns the nft text that declares all sets and maps."""
+    """Returns the nft text that declares all sets and maps.
+
+    The "sets of drops", such as `egress_dropped4`, count the packets that policies have denied. `ended4` and
+    `ended6` briefly list the open connections that the agent has cut because a policy change forbids them.
+    """
     text = """
     set ports { type classid . inet_proto . inet_service; }
     # Each isolated pod's device, paired with itself: a pod may always reach itself through a Service.
@@ -176,9 +180,9 @@ def _sets() -> str:
 def _from_proxy(family: FamilyRanges) -> str:
     """Returns the rule that subjects connections from the node's ingress proxy to the ingress check.
 
-    Other traffic from the node itself (`meta iif 0`) always passes. The proxy connects from the last address
-    of the node's pod CIDR. The rule matches that address of every node, because several nodes may share this
-    kernel.
+    Other traffic from the node itself (`meta iif 0`) always passes. The proxy is recognized by its source
+    address, the last one of its node's pod CIDR. Several nodes may run on one machine, so the rule matches
+    the last address of every node's pod CIDR: any address in the cluster's CIDR whose host bits are all 1.
     """
     ip = family_keyword(family.version)
     last = family.node_cidr.hostmask

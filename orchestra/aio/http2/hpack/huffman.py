@@ -10,7 +10,7 @@ from orchestra.aio.http2.hpack.integers import HpackError
 
 # The end-of-string symbol.
 _EOS: Final = 256
-# The code length in bits of each byte value, and last of _EOS.
+# The code length in bits of each symbol: the byte values 0 to 255, and then _EOS.
 _LENGTHS: Final = (
     13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 30, 28, 28,
     28, 28, 28, 28, 28, 28, 28, 6, 10, 10, 12, 13, 6, 8, 11, 10, 10, 8, 11, 8, 6, 6, 6, 5, 5, 5, 6, 6,
@@ -33,8 +33,8 @@ class _Tree:
     """The binary tree of the code. Nodes are numbered, and 0 is the root."""
 
     def __init__(self) -> None:
-        # Each node's children for the bits 0 and 1. A negative child is a leaf, and holds `~symbol`. The
-        # child 0 is one that has not been added yet.
+        # Each node's children for the bits 0 and 1. A positive value is a node's number, a negative value is
+        # a leaf, stored as `~symbol`, and 0 means that the child has not been added yet.
         self._children: list[list[int]] = [[0, 0]]
         code = last = 0
         for symbol in sorted(range(_EOS + 1), key=lambda symbol: (_LENGTHS[symbol], symbol)):

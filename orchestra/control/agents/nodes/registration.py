@@ -53,14 +53,12 @@ DISPLACED_RETRY_MS: Final = 10_000
 def refusal_reason(register: agent.Register, *, is_restricted: bool = False) -> str:
     """Returns the reason to refuse a registration, or "" if it is valid.
 
-    `is_restricted` means that the agent has authenticated with a node certificate. It then may not set
-    "restricted" labels: those in Kubernetes' domains that a kubelet may not set either, and the label that
-    lets a node receive the proxy's TLS keys.
+    `is_restricted` means that the agent has authenticated with a node certificate. It is then refused if it
+    gives its node a label under node-restriction.kubernetes.io, or the label orchestra.dev/proxy. The latter
+    selects the nodes that run the Ingress proxy, and that therefore receive the Ingresses' TLS keys.
     """
     if is_restricted:
         for key in register.labels:
-            # Only the proxy's label and those under node-restriction.kubernetes.io cause a refusal.
-            # `drop_restricted_labels` removes the other restricted labels from the registration.
             if problem := self_assigned_node_label(key):
                 return problem
     problem = dns_subdomain(register.name)
@@ -73,7 +71,10 @@ def refusal_reason(register: agent.Register, *, is_restricted: bool = False) -> 
 
 
 def drop_restricted_labels(register: agent.Register) -> dict[str, str]:
-    """Removes the labels that a node may not give itself from a registration, and returns them."""
+    """Removes the labels that a node may not give itself from a registration, and returns them.
+
+    These "restricted" labels are those that Kubernetes forbids a kubelet to set, and orchestra.dev/proxy.
+    """
     dropped = {key: value for key, value in register.labels.items() if is_restricted_node_label(key)}
     for key in dropped:
         del register.labels[key]
@@ -226,8 +227,8 @@ def refused_message(
 ) -> agent.MasterMessage:
     """Logs a refusal, and returns the message that refuses the agent, with the time to wait before a retry.
 
-    `taken` means that another agent, which may be dead, has registered this name. `displaced` means that the
-    other agent is certainly alive.
+    `taken` means that another agent is connected under this node name, though it may have died unnoticed.
+    `displaced` adds that the other agent is known to be alive, so the refused agent must stop its pods.
     """
     log.info("agent refused", node=register.name, why=why)
     refused = agent.Refused(reason=why, taken=taken, displaced=displaced)

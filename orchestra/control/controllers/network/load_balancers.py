@@ -175,8 +175,8 @@ class LoadBalancersReconciler:
         if not self._spans or has_foreign_ingress(service, [*self._spans, *self._former_spans]):
             self._set_pending_reason(service, "" if service.status.loadBalancer.ingress else _NO_POOL)
             return DONE
-        # From this description of the pool and its use, `plan` chooses an address for each IP family of the
-        # Service, and says why if a family gets none.
+        # `PoolObserved` only bundles the inputs of `plan`, which returns an address for each IP family of the
+        # Service, and the reason if a family gets none.
         pool = PoolObserved(
             self._spans, partial(self._other_user_of, service), self._is_requested, self._last_assigned
         )

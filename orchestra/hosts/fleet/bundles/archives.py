@@ -22,8 +22,9 @@ from orchestra.base.records import dataclass
 # interpreters. That is more than the number of platforms among one cluster's hosts, so no archive is evicted
 # while it is needed.
 CACHED_ARCHIVES_MAX: Final = 16
-# The modification time of every packed file. It is fixed because a .pyc file has to record its source's. It
-# is in the past even for a Raspberry Pi whose clock was reset to 1970.
+# The modification time of every packed file, in Unix seconds. Each .pyc file records it too, because Python
+# ignores one that does not match its source's time. It is 1 so that it is not in the future even on a
+# Raspberry Pi whose clock was reset to 1970.
 _MTIME: Final = 1
 
 

@@ -133,7 +133,8 @@ def _concatenate_strings(run: EvalRun, left: Any, right: Any) -> Any:
 
 def _concatenate_lists(run: EvalRun, left: Sequence[Any], right: Sequence[Any]) -> Sequence[Any]:
     run.charge_work(len(left) + len(right))
-    # A ListView may merge the items by their keys, for the list types `set` and `map` of a CRD's schema.
+    # A custom object's lists are ListViews. If their x-kubernetes-list-type is `set` or `map`, `plus` lets an
+    # item of `right` replace the item of `left` that has the same value or key.
     return left.plus(run, right) if isinstance(left, ListView) else [*left, *right]
 
 

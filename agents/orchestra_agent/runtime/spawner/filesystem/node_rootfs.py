@@ -6,7 +6,7 @@ daemon (like the kubelet). "The host" is the node's operating system, outside of
 A container may run a program of the host instead of an image. Its root is then an overlay of the host's `/`
 and three layers, the upper one first:
 
-    container   writable; on the disk if that can hold a layer, or else in memory
+    container   writable; on the disk, or in memory if overlayfs rejects the disk's file system
     pod         files such as /etc/hosts (see `pod_rootfs`)
     node        an empty /tmp and /run, a /dev with the standard devices, an empty data directory
 
@@ -99,7 +99,7 @@ class NodeRootfs(Serializable):
         # Whether the node's layer could be created. Otherwise each container mounts something empty over
         # /tmp, /run, /dev and the directories in `hidden`.
         self.has_node_layer = False
-        # Whether writable layers are in memory, because the disk cannot hold them.
+        # Whether writable layers are in the tmpfs, because the trial overlay on the disk has failed.
         self.upper_in_memory = False
         # Whether `directory` is a shared mount: see `share`.
         self.is_shared = False
@@ -107,12 +107,12 @@ class NodeRootfs(Serializable):
         # and `why_no_overlay` has the reason.
         self.overlay_options = ""
         self.why_no_overlay = ""
-        # The counterparts of `overlay_options` and `upper_in_memory` for images. They can differ, because an
-        # ordinary user can use an image as a lower layer of an overlay, but not `/`.
+        # The same as `overlay_options` and `upper_in_memory`, for an overlay of an image. That may work where
+        # one of `/` does not: if the agent is not root, the kernel refuses `/` as a lower layer.
         self.image_options = ""
         self.image_upper_in_memory = False
-        # A layer with only /proc, /sys and /dev. Despite its name, it is for a container that has no image,
-        # and sees only selected paths of the host, which are added to an otherwise empty root.
+        # The path of a layer with only /proc, /sys and /dev, which is not part of any image. A container that
+        # may see only selected paths of the host gets this almost empty root, with those paths added.
         self.image_layer = ""
         # The lowest layer of each image, which supplies the mount points that the image may lack.
         self.mount_points_layer = ""
@@ -166,11 +166,11 @@ class NodeRootfs(Serializable):
     def prepare_images(self) -> None:
         """Creates the layers for roots that are not based on the host's `/`. Raises: OSError.
 
-        It runs at the spawner's start, and again after each upgrade, which keeps an existing `image_layer`.
+        It runs at the spawner's start, and again after each upgrade. `image_layer` is created only once.
         """
         try:
-            # The layer belongs on the same disk as the images. In an overlay of layers from two file systems,
-            # files and directories differ in st_dev.
+            # The layer belongs on the same disk as the images. Otherwise a container's files and directories
+            # would differ in st_dev, which misleads `du -x` and `tar --one-file-system`.
             self.mount_points_layer = _make_mount_points(f"{self.data_directory}/{MOUNT_POINTS}")
         except OSError:
             # The disk is full, so the tmpfs is used. Raising the error would make an upgraded spawner fail,
@@ -218,7 +218,7 @@ class NodeRootfs(Serializable):
             *(path for path, _ in PRIVATE_DIRECTORIES),
             *KERNEL_DIRECTORIES,
             *self.hidden,
-            # The spawner has mounted its Python interpreter read-only at this path.
+            # The path of the spawner's Python interpreter, which the spawner has made a read-only mount.
             own_program.path(),
         )
         hidden = tuple(f"{path}/" for path in own)

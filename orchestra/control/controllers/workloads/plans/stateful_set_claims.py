@@ -40,9 +40,9 @@ def owners_of(
 
     `pod` is the pod with the claim's ordinal, if it exists. Owners other than the set and that pod are kept.
 
-    `is_waiting` means that an OrderedReady set has not reached this pod yet, because an earlier pod is
-    unavailable. The claim then gets no new owner that would make it be deleted sooner. For example, it
-    survives the pod's eviction during a stalled scale-down.
+    `is_waiting` means that the set handles its pods one by one (OrderedReady), and an unavailable pod keeps
+    it from getting to this one. The claim then gets no new owner that would have it deleted sooner. For
+    example, if the pod is evicted while a scale-down is blocked, its claim survives.
     """
     present = list(claim.metadata.ownerReferences)
     own, others = _split_owners(owner, claim)
@@ -114,8 +114,8 @@ def ties_to_node(
         return volume.spec.persistentVolumeSource.HasField("local")
     # `names_class` is whether the claim specifies a StorageClass at all, even as "".
     name = volumes.storage_class_name_of(claim) if volumes.names_class(claim) else default_class(classes)
-    # The built-in provisioner keeps a volume on one node, unless the StorageClass has a parameter other than
-    # the folder in which volumes are created: all other parameters configure copies on other nodes.
+    # The built-in provisioner creates a volume on one node. Its parameter `folder` only says in which
+    # directory. Any other parameter in the StorageClass configures replication to other nodes.
     return any(
         each.provisioner == volumes.PROVISIONER and set(each.parameters) <= {volumes.FOLDER_PARAMETER}
         for each in classes
