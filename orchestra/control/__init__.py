@@ -3,8 +3,7 @@
 It runs on one master (control plane server) at a time, the elected leader.
 
 `controllers` create, update and delete objects, `scheduling` chooses a node for each pod, and `agents` sends
-updates to the nodes and stores their reports. These three always run, and stop when the master loses the
-leadership.
+updates to the nodes and stores their reports. These three run for as long as the master is the leader.
 
 The other packages build on them. `edge` serves Ingresses and the Gateway API, `node_autoscaler` adds and
 removes nodes, `why` explains why a pod is not scheduled, and `insight` serves the web dashboard's queries.

@@ -46,8 +46,8 @@ T = TypeVar("T")
 class CustomRepresentation(ObjectRepresentation):
     """The representation of one served version of a custom kind, for one request.
 
-    Writes are validated exactly as Kubernetes would validate them. For built-in kinds this service is more
-    lenient: it stores an object that Orchestra 0.4.0 accepted and Kubernetes rejects, and returns a warning.
+    Writes always get Kubernetes' full validation. Only built-in kinds have a backward-compatible mode, in
+    which some violations are just warnings.
     """
 
     version: CustomVersion
@@ -99,8 +99,8 @@ class CustomRepresentation(ObjectRepresentation):
     async def _run_schema_step(self, work_bytes: int, step: Callable[[], T]) -> T:
         """Runs a step that uses the schema, in a thread if it would block the event loop for long.
 
-        That is so if a large schema has yet to be compiled, or if the input is large. `work_bytes` estimates
-        the work on the input, as the length of a plain text that would take as long.
+        That is so if a large schema has yet to be compiled, or if the input is large. `work_bytes` is the
+        result of `estimate_work_bytes`: the input's length, or more if it consists of many small values.
         """
         return await run_in_thread_if_long(
             work_bytes > OFFLOAD_THRESHOLD_BYTES or self.version.is_slow_to_load, step

@@ -160,7 +160,7 @@ def typed_json(type_: BodyType, encoded: bytes) -> bytes:
 
 def _item_json(type_: BodyType, encoded: bytes) -> bytes:
     """Returns an object as compact JSON, without its kind and its apiVersion."""
-    # This message class marks a PartialObjectMetadata (see `metadata_type`).
+    # `metadata_type` uses ObjectMeta as the class of a PartialObjectMetadata, which has no other field.
     if type_.message is meta.ObjectMeta:
         return b'{"metadata":%b}' % json_of(meta.ObjectMeta, _read_metadata(encoded)[1])
     return json_of(type_.message, encoded)

@@ -169,7 +169,7 @@ class DerReader:
             if found[7]:
                 offset = timedelta(hours=int(found[8]), minutes=int(found[9]))
                 zone = timezone(offset if found[7] == b"+" else -offset)
-            # Python has no year 0. The year 4 is a leap year too, and far enough in the past.
+            # Go accepts the year 0, but `datetime` does not. Use the year 4, which also has a February 29.
             return datetime(year or 4, month, day, hour, minute, second, tzinfo=zone)
         except ValueError:
             raise self.malformed() from None

@@ -45,7 +45,7 @@ async def _push(session: Session) -> int:
     from orchestra.images.building.nodes import warnings_of
     from orchestra.images.building.programs import is_program
 
-    # With --quiet, `hint` prints nothing.
+    # With --quiet, `session.hint` prints nothing, so this discards the messages.
     print_line = session.hint if session.options.quiet else session.print_line
     # `is_layout` recognizes a folder in the OCI image layout, and `is_program` a script or a binary.
     is_folder = source.is_dir() and not is_layout(source)
@@ -58,6 +58,7 @@ async def _push(session: Session) -> int:
                 recipe, registries.workspace
             )
             nodes = ", ".join(map(str, targets)) or "any node"
+            # An image without a base image runs on top of the node's file system, and uses its programs.
             base = base_description or session.options.base or "the node's own programs"
             quoted_command = f"`{shlex.join(command)}` " if command else ""
             print_line(f"{name} runs {quoted_command}on {nodes}, with {base}")

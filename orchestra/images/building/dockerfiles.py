@@ -120,25 +120,25 @@ class DockerfileBuild:
         file = self._dockerfile
         ignore = self._ignore
         is_docker = self._builder.name == "docker"
-        is_missed = False
+        ignore_needs_copy = False
         if is_docker and ignore:
             names_read = [".dockerignore"]
             if self._builder.has_buildx:
                 names_read.append(f"{file.name}.dockerignore")
             data = ignore.file.read_bytes()
-            # Docker misses a file of another name. It misreads one with NUL bytes (UTF-16), Ctrl-Z, a lone
-            # carriage return, or a byte order mark in the middle.
-            is_missed = ignore.file.name not in names_read or bool(
+            # Docker does not find an ignore file of another name. It misreads one with NUL bytes (UTF-16),
+            # Ctrl-Z, a lone carriage return, or a byte order mark in the middle.
+            ignore_needs_copy = ignore.file.name not in names_read or bool(
                 re.search(rb"\0|\x1a|\r(?!\n)|\n\xef\xbb\xbf", data)
             )
-            if is_missed and not self._builder.has_buildx:
+            if ignore_needs_copy and not self._builder.has_buildx:
                 raise BuildError(
                     f"docker without buildx would pass over {ignore.file}: "
                     "save it as .dockerignore in UTF-8, or install buildx"
                 )
-        # Docker from a snap cannot read the workspace's files, so copies are made only when they are needed.
-        # A plain file is in UTF-8, with LF line ends and no byte order mark.
-        if is_missed or not is_plain(file):
+        # Copy only when necessary: Docker that is installed as a Snap package cannot read our temporary
+        # files. `is_plain` means UTF-8, with LF line ends and no byte order mark.
+        if ignore_needs_copy or not is_plain(file):
             file = write_lines(self._workspace.new_path() / file.name, lines_of(file))
         if not ignore or (is_docker and file == self._dockerfile):
             return [f"--file={file}"]

@@ -37,7 +37,7 @@ class VolumeAttachmentStrategy(Strategy[storage.VolumeAttachment]):
         errors.check("spec.nodeName", spec.nodeName, names.dns_subdomain)
         exactly_one = "must specify exactly one of inlineVolumeSpec and persistentVolumeName"
         if not source.HasField("inlineVolumeSpec"):
-            # This reports "Required value" if its third argument is false, and returns whether it is true.
+            # Reports "Required value" unless persistentVolumeName is present, and returns whether it is.
             if check_not_empty(errors, "spec.source", source.HasField("persistentVolumeName"), exactly_one):
                 errors.check_required(
                     "spec.source.persistentVolumeName", source.persistentVolumeName, names.dns_subdomain
@@ -76,7 +76,7 @@ class VolumeAttachmentStrategy(Strategy[storage.VolumeAttachment]):
 def _validate_inline_volume(errors: FieldErrors, spec: storage.PersistentVolumeSpec, path: str) -> None:
     from orchestra.objects.validation.storage import validate_access_modes
 
-    # `detail` would be added to the error for an empty list.
+    # An empty list is reported as "Required value", here without further explanation (`detail`).
     validate_access_modes(errors, spec.accessModes, f"{path}.accessModes", detail="")
     check_not_empty(
         errors,

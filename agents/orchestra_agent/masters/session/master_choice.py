@@ -10,7 +10,8 @@ once it has received the complete initial snapshot of the node's objects.
 
 In a small cluster the agent normally connects to the leader, to which the other masters redirect it. After
 losing a session, the agent retries the same master at once, because its process may only have restarted, and
-then tries the others. If the lost master still leads, the agent asks another one to relay the session to it.
+then tries the others. If the lost master is still the leader and only this agent cannot reach it, another
+master relays the session to it.
 
 In a large cluster (above 100 nodes) every master accepts connections and relays their sessions to the leader.
 The agent chooses a master at random, and stays with it as long as it works. The leader announces this mode
@@ -41,9 +42,9 @@ _REDIRECTS_MAX: Final = 3
 _CONNECT_S: Final = 3.0
 # The connect timeout if there is only one master. The handshake may queue behind those of a thousand agents.
 _CONNECT_SINGLE_MASTER_S: Final = 10.0
-# When a master of a large cluster dies, all its agents reconnect together. An agent that gave up, or dialled
-# a second master, would waste a TLS handshake. So it waits longer: this factor times the seconds by which the
-# cluster's ping timeout exceeds the default.
+# When a master of a large cluster dies, all its agents reconnect together, and their TLS handshakes queue up.
+# Giving up or dialling a second master would only add handshakes. So an agent allows for this many seconds of
+# queuing for each second by which the ping timeout in `Pace` exceeds the default one.
 _HANDSHAKE_QUEUE_FACTOR: Final = 6
 # The largest number of master addresses to remember.
 _KNOWN_MAX: Final = 32
@@ -72,7 +73,8 @@ class MasterChooser:
         self.is_large_cluster = False
         self.keepalive = AGENT_KEEPALIVE
         # True until the agent has had a session or has chosen a master at random. It is sent in the Register
-        # message. If it is True, a large cluster answers with a refusal that lists the masters to pick from.
+        # message. To spread its agents over the masters, a large cluster refuses such a registration and
+        # sends the masters' addresses, for `choose_at_random`.
         self.may_choose_master = True
         # Streams in a row that have ended on the same connection before their initial snapshot was complete.
         self._stream_failures = 0
@@ -91,12 +93,12 @@ class MasterChooser:
         self._last_connected = ""
         # Whether `_attempted` came from a redirect or a lost session, and not from the round-robin.
         self._is_targeted = False
-        # A master that this agent considered lost, but that another master has named as the leader. It is
-        # only slow, for example from many TLS handshakes. It is dialled alone, because it would lose every
-        # race against the others.
+        # `lost_master`, if another master has redirected the agent back to it and it is not `unreachable`.
+        # It is probably just busy. No other master is dialled in parallel with it, because that one would
+        # always answer first.
         self._slow_leader = ""
-        # Whether `lost_master` is only a redirect's target that answered later than another master. It then
-        # gets another chance before the agent asks for a relay.
+        # True if the agent was redirected to `lost_master`, but a master that it dialled in parallel answered
+        # first. `lost_master` may just be slow, so the agent does not ask for a relay to it yet.
         self._may_be_slow = False
         # The addresses of all masters, as a master sent them last.
         self.announced: Sequence[str] = ()

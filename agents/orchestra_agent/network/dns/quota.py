@@ -1,7 +1,7 @@
 """Limits how much of the cluster DNS server's capacity one client can use, so that no pod starves the others.
 
-The server has one quota each for TCP connections, waiting queries, and lookups at upstream resolvers. A
-client is identified by its IP address.
+The server has three quotas: for TCP connections, for clients' queries that wait for an upstream resolver, and
+for its own lookups at those resolvers. A client is identified by its IP address.
 """
 
 

@@ -60,8 +60,8 @@ class LoopbackBlock:
             with peer:
                 # The credentials are a struct ucred: pid, uid and gid.
                 _, uid, _ = struct.unpack("iII", peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
-                # Requests from other users are ignored: such a user could then bind the port, and receive the
-                # connections of the Service's clients.
+                # Only root and the agent's own user may ask. Otherwise any local user could make the proxy
+                # free a Service's port, bind that port, and receive the connections of the Service's clients.
                 if uid not in (0, os.geteuid()):
                     continue
                 try:

@@ -126,7 +126,7 @@ class Ruleset:
     def take_transaction(self) -> Transaction:
         """Returns the transaction for all changes since the last call."""
         if self._pending.commands:
-            # The marker chain always has one rule, so that a flush of the table can be detected too.
+            # Refill the marker chain. The agent takes an empty one as a sign that the table was flushed.
             for version in self.versions:
                 self._emit("add rule", version, f"{self.epoch} return")
         transaction, self._pending = self._pending, Transaction()
@@ -158,8 +158,8 @@ class Ruleset:
     def owner(self, frontend: NatFrontend) -> FrontendOwner | None:
         """Returns the owner that gets a frontend: the candidate with the lowest rank, then lowest name.
 
-        A target's `Rank` is the reason why the frontend exists, as an IntEnum. For example, a node port has a
-        lower rank than a cluster IP, and a cluster IP a lower one than an external IP.
+        A target's `rank` is an IntEnum for the type of the frontend. For example, a node port wins against a
+        cluster IP, and a cluster IP against an external IP.
         """
         candidates = self._candidates.get(frontend, {})
         return min(candidates, key=lambda owner: (candidates[owner].rank, owner), default=None)
@@ -209,9 +209,8 @@ class Ruleset:
             if after.get((name, key)) != value:
                 self._emit("delete element", version, f"{name} {{ {key} }}")
         for (name, key), value in after.items():
-            # An element of USED_SET, which records when a frontend was last used, is always added again,
-            # because it may have expired while its Service was scaled to zero. Adding an element that still
-            # exists does not reset its timeout.
+            # The elements of USED_SET have a timeout, so the kernel may have removed one that is in `before`.
+            # They are therefore always added. Adding one that still exists does not reset its timeout.
             if before.get((name, key)) != value or name == USED_SET:
                 self._emit("add element", version, f"{name} {{ {key}{value} }}")
         if _needs_dedicated_chain(old) and not _needs_dedicated_chain(new):

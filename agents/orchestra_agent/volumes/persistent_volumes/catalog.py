@@ -4,9 +4,10 @@ The master sends the objects that concern this node, in batches of updates (`wir
 a volume, `provisioner.py` and `known_volumes.py` subscribe to changes.
 
 The masters' store can go back in time, when it is restored from a backup. So the node also remembers the
-newest object that it has seen of each of its volumes, and does not act on an older one. Objects are compared
-by `version_of`, not by resourceVersion. That version consists of the capacity and of two counters in an
-annotation, which rise when the data is replaced or moved, and when the snapshots or the replica change.
+newest PersistentVolume object that it has seen for each of its volumes, and does not act on an older one.
+A restore resets resourceVersions too, so objects are compared by `version_of`: the tuple (generation, serial,
+capacity). The masters keep the first two in an annotation. The generation rises when the volume's data is
+replaced or moved, and the serial also with smaller changes, such as a new snapshot.
 
 A "volume copy" reads a local volume's data, to back it up, replicate it, or move it to another node.
 """
@@ -156,11 +157,7 @@ class VolumeCatalog:
         return orders.SerializeToString(deterministic=True)
 
     def users(self, volume: str) -> set[str]:
-        """Returns the uids of the pods that may have the volume open.
-
-        No pod is added while the volume has the annotation orchestra.dev/hold, which keeps new pods from
-        starting with it, for example while it moves to another node.
-        """
+        """Returns the uids of the pods that may have the volume open."""
         return {uid for uid, used in self._used.items() if volume in used}
 
     def mark_pod_unlisted(self, uid: str) -> None:

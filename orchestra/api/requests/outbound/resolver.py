@@ -32,9 +32,9 @@ from orchestra.store.objects.extension_client import ExtensionServer, FailureCau
 async def resolve_endpoints(
     objects: ObjectStore, server: ExtensionServer
 ) -> tuple[list[ServiceEndpoint], bool]:
-    """Returns a server's ready endpoints, and whether its pods may sleep. Only then can the list be empty.
+    """Returns a server's ready endpoints, and whether its pods may sleep.
 
-    Raises: RemoteError, ApiError.
+    The list can be empty only if they may sleep. Raises: RemoteError, ApiError.
     """
     if server.service is None:
         return [ServiceEndpoint(server.host, server.port)], False
@@ -71,9 +71,8 @@ async def tunnel_request_for(
     if server.service is None:
         return None
     namespace, name = server.service
-    # A ProxyRight names the permission that has authorized a request to a `proxy` subresource, here `create`
-    # on services/proxy. It marks the tunnel as a Service proxy, so the agent does not connect to a port that
-    # listens only on the pod's loopback interface, as it would for port forwarding.
+    # The tunnel is authorized like a `create` request to services/proxy. Without a ProxyRight it would count
+    # as port forwarding, for which the agent also tries to connect to 127.0.0.1 in the pod.
     right = streams.ProxyRight(verb="create", resource="services", name=name)
     # With `for_master`, the tunnel counts against a separate limit on the number of a node's open streams,
     # which users' streams (logs, exec) cannot use up.
@@ -90,8 +89,8 @@ async def tunnel_request_for(
     if not pods:
         return None
     pod = pods[0]
-    # The endpoint may list a host port to which the node has mapped the port. The agent needs the
-    # containerPort.
+    # If the node has mapped the containerPort to a host port, the endpoint lists the host port. The agent
+    # needs the containerPort.
     port.port = declared_port(pod, endpoint.port)
     return streams.StreamRequest(namespace=pod.metadata.namespace, pod=pod.metadata.name, port=port)
 

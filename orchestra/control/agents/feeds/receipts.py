@@ -22,8 +22,8 @@ from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.store.informer import BY_NODE, Informer
 
-# Sent in the snapshot in place of a node's pods, this tells the agent to keep the pods that it has. The
-# outbox holds each update under a key, encoded as `Orders`, the message for a batch of updates.
+# The update that tells an agent to keep the pods that it has. It replaces the node's pods in the snapshot.
+# Like the rest of the snapshot, it maps a key that is unique in the outbox to a serialized `Orders` message.
 KEEPS_PODS: Final[Mapping[Hashable, bytes]] = {
     "keeps-pods": agent.Orders(
         orders=[agent.Order(object=agent.OrderedObject(keeps_pods=True))]
@@ -34,9 +34,9 @@ KEEPS_PODS: Final[Mapping[Hashable, bytes]] = {
 class Receipts:
     """Issues and checks receipts, without decoding any pod.
 
-    `may_lack_pods` returns whether a node may lack a pod although its agent has been sent all queued updates.
-    That happens while a pod waits for its NetworkPolicies to reach the node. It also happens shortly after a
-    restore from a backup, when agents may delay the start of pods.
+    No receipt is issued or accepted for a node while `may_lack_pods(node)` is True. In that state an empty
+    outbox does not prove that the agent has all its pods: the leader is holding a pod back until the node has
+    its NetworkPolicies, or the store was just restored from a backup, so the agent may delay starting pods.
     """
 
     def __init__(self, pods: Informer[core.Pod], may_lack_pods: Callable[[str], bool]) -> None:

@@ -124,7 +124,7 @@ def simulate(
         for leaving in step.before:
             model.set_pod(leaving, None)
         if model.view.node_of(uid):
-            # The pod is reserved on its nominated node. `set_pod` without a node takes it off again.
+            # The model counts a pending pod on its `nominatedNodeName`. Take it off before it is scheduled.
             model.set_pod(uid, model.pods[uid])
         if step.pod is until:
             break
@@ -160,7 +160,8 @@ def _place(model: SimulatedCluster, subject: SchedulingSubject, step: PlacementS
             model.set_pod(uid, None)
     # `snapshot.storage` simulates the cluster's volumes and their free space.
     if model.snapshot.storage is not None and claim_names(pod):
-        # Charge the space for the pod's new volumes to the node, until the trial ends.
+        # `used_by` is a context manager that reserves space on the node for the pod's new volumes.
+        # `during_trial` enters it now, and exits it when the trial ends.
         model.during_trial(model.snapshot.storage.used_by(model.view, pod, node))
     model.set_pod(pod.metadata.uid, pod, node)
     for leaving in step.after:

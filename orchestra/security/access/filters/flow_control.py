@@ -4,8 +4,11 @@
 made by `Seats` and `Pacing` in `security/auth/flows`, and this module adds the futures and timers. A request
 first needs a seat, which is the permission to be in progress. It is then paced: each of its steps, from one
 suspension to the next, may be delayed so that its flow (usually one user's requests) takes only a fair share
-of the event loop's time. A lane is a budget of that time: all flows share the main lane, and flows that have
-used little time may also use a second one.
+of the event loop's time.
+
+A "lane" is a rate limiter for that time. After a step, the lane that it used is blocked for a period in
+proportion to the step's duration. All flows share the main lane. Flows that have recently used little time
+may also use a second lane, and so overtake the steps that wait for the main one.
 """
 
 import asyncio
@@ -49,11 +52,11 @@ _TIMER_SECONDS: Final = 0.001
 
 
 class _Request(Ticket, FlowAccount):
-    """A request's queuing state (`Ticket`), and the FlowAccount that its task finds in CURRENT_FLOW_ACCOUNT.
+    """A request's queuing state (`Ticket`), and the hooks for the code that serves it (`FlowAccount`).
 
-    The code that serves the request calls `release_seat` before a long wait, such as for a webhook. After
-    work in a thread, it calls `charge`, which counts the time since `began` as used by the request's flow.
-    `caller` is a key that is equal for all requests of a flow.
+    That code finds this object in CURRENT_FLOW_ACCOUNT. It calls `release_seat` before a long wait, such as
+    for a webhook. After work in a thread, it calls `charge`, which counts the time since `began` as used by
+    the request's flow. The property `caller` identifies that flow.
     """
 
     __slots__ = ("_control",)
@@ -126,7 +129,7 @@ class FlowControl:
         """
         now = time.monotonic()
         if flow_class.level == EXEMPT:
-            # Tells the pacing that there is other traffic, so that no flow counts as the only active one.
+            # `Pacing` gives a flow more time while there are no other requests, so it must know of this one.
             self.pacing.note_exempt(now)
             return await serve()
         flow = self._seats.get_flow(flow_class.level, flow_class.flow_of(user, attributes), now)

@@ -2,8 +2,9 @@
 
 A "plan" is everything that is computed for one Gateway API object: how to serve it, and its status.
 `planner.py` calls `plan_route`, which does no I/O. A plan reads other objects through `PlanInputs`, which
-records each lookup as a "fact": a tuple that names an object, or a statement that another plan makes, such as
-"this ReferenceGrant permits that reference". The plan is computed again when one of these facts changes.
+records the key of each lookup, so that the plan is computed again when the result changes. Such a key is
+called a "fact". It is a tuple that names an object, or a result of another object's plan, such as a reference
+that a ReferenceGrant permits.
 
 The route table is the control plane's collection of all routing rules, which it sends to the nodes' proxies.
 A route's compiled rules are entered into it for each pair of a host name and a "front" (a port on which the
@@ -55,7 +56,7 @@ class RoutePlan:
 
 
 def attachment_fact(gateway: ResourceRef, listener: str) -> Fact:
-    """Returns the fact by which the planner counts the routes that are attached to a listener."""
+    """Returns the key under which the planner counts a listener's routes, for its `attachedRoutes`."""
     return "attached", gateway, listener
 
 
