@@ -19,11 +19,13 @@ SUFFIX: Final = ".damaged"
 # The most damaged files to keep in one folder. The oldest are deleted.
 _KEPT_MAX: Final = 8
 # The entries of the data directory that are checked at start. The agent and the spawner (its container
-# runtime) create them. `kept` has the agent's copy of its pods and their configuration, `mount-points` is an
-# overlay layer with the mount points that an image may lack, and in `layer-trial` the spawner tests whether
-# overlayfs works. `spawner.tag` has the random number that marks this node's processes, and
-# `spawner.tag.copy` has the same number with a checksum. The folder `manifests` (static pods) is not checked
-# because users own it, nor agent.lock, which is open already.
+# runtime) create them.
+# - `kept`: the agent's copy of its pods and their configuration.
+# - `layer-trial`: scratch space in which the spawner tests whether overlayfs works.
+# - `mount-points`: an overlayfs layer with empty /proc, /etc/hosts and so on, for images that lack them.
+# - `spawner.tag`: a random id that container processes inherit, so that they can be found without cgroups.
+# - `spawner.tag.copy`: the same id with a checksum.
+# The folder `manifests` (static pods) is not checked because users own it, nor agent.lock, which is open.
 _FOLDERS: Final = ("images", "kept", "layer-trial", "mount-points", "pods", "spawner")
 _FILES: Final = ("spawner.log", "spawner.tag", "spawner.tag.copy")
 _SOCKETS: Final = ("spawner.sock",)

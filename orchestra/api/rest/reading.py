@@ -2,9 +2,9 @@
 
 `routes.py` registers the handlers for every stored kind. Objects stay serialized as protobuf from the store
 to `rendering.py`, which converts them to the client's format. A revision is a resourceVersion as a number.
-`call.resource` is the requested API version of a resource, and its `stored` is the kind that it is stored as.
-`call.target` has the namespace and the name from the URL path. `renderer.conversion_target` is the API
-version to which the store converts custom objects, if they need a conversion.
+`call.resource` is the resource in the API version that the URL names. Its `stored` is the kind in which the
+store keeps the objects, which may have another version. `call.target` has the namespace and the name from the
+URL. `renderer.conversion_target` is the API version to which the store converts custom objects, if necessary.
 """
 
 from typing import Any, Final

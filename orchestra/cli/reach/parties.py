@@ -4,8 +4,8 @@ That command reports whether NetworkPolicies allow a connection. It uses these t
 
 - An "end" (`TrafficEndpoint`) is a single network peer. Its `Role` says what it is: a POD, a NODE (anything
   in a node's own network namespace), an address OUTSIDE the cluster, or the ingress PROXY or the DNS server
-  that is built into each node. PROXY_ENDPOINT and DNS_ENDPOINT stand for those of no particular node, and
-  `host_endpoint` returns the NODE end for a Node object.
+  that is built into each node. PROXY_ENDPOINT and DNS_ENDPOINT are a proxy and a DNS server without a node
+  or an address, for when the node does not matter. `host_endpoint` returns the NODE end for a Node object.
 - A "party" is what one argument names: some ends, such as the pods of a workload, or a Service.
 - A "target" is an end and a port at which connections to the destination finally arrive, after a Service, a
   node port or a hostPort has been translated.
@@ -181,8 +181,9 @@ def _end_of(cluster: ReachabilityReader, pod: core.Pod, *, is_source: bool) -> T
     node = cluster.nodes.get(pod.spec.nodeName)
     if not pod.spec.hostNetwork and (not status.podIP or status.podIP != status.hostIP):
         return pod_endpoint(pod)
-    # The ingress proxy's mirror pod is an exception: policies can select it as a source. Only mirror pods
-    # have a `mirrored_hash`. `proxy_and_dns_endpoints` yields the proxy's end first.
+    # The ingress proxy appears in the API as a mirror pod (only those have a `mirrored_hash`). Although it is
+    # in the node's network, it connects from an address of its own, so policies can select it as a source.
+    # `proxy_and_dns_endpoints` yields the proxy's end first.
     if is_source and mirrored_hash(pod) and PROXY_LABELS.items() <= dict(pod.metadata.labels).items():
         return next(proxy_and_dns_endpoints(node or core.Node()), PROXY_ENDPOINT)
     cluster.note(
@@ -205,8 +206,8 @@ async def _party_at_address(cluster: ReachabilityReader, address: str, *, is_sou
             load_balancer_ips = (each.ip for each in service.status.loadBalancer.ingress)
             if address in (*service.spec.clusterIPs, *service.spec.externalIPs, *load_balancer_ips):
                 return Party(service=service, version=version)
-    # Selectors match the DNS server only as a destination, and the proxy only as a source. In the other
-    # direction, their addresses are just the node's.
+    # A policy's pod selectors match the DNS server only as a destination, and the proxy only as a source. So
+    # the DNS server's address as a source, or the proxy's as a destination, counts as an address of the node.
     if end.role is (Role.DNS if is_source else Role.PROXY):
         end = TrafficEndpoint(Role.NODE, end.node, end.node, (address,))
     return Party([end], version=version, is_node=end.role is Role.NODE)

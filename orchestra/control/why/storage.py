@@ -89,9 +89,9 @@ class ListedStorage(VolumeCaches):
         # `needs.refused` has an entry for each disk that has too little free space for the claims. NO_SPACE
         # is the text for that problem in the message of the pod's condition PodScheduled.
         if NO_SPACE in unscheduled_message(pod) and not needs.refused:
-            # The real scheduler has found too little space, and this simulation has not. The scheduler is
-            # believed. A StorageClass can name a directory on the nodes for its volumes, and only the
-            # scheduler's process has the nodes' measurements of the free space there.
+            # The real scheduler has found too little space, and this simulation has not. Report the
+            # scheduler's result, because it knows more: the nodes send it the measured free space of their
+            # volume directories, and that is not stored in any API object.
             return (
                 needs.obstacle or "the scheduler has measured too little free space for its claims",
                 needs.nodes,

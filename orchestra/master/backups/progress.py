@@ -31,9 +31,9 @@ class BackupProgress:
 
     # The id of the cluster that wrote the record. A restored cluster has another id.
     cluster: str
-    # A random name for the series. The cluster's id would not do: an empty cluster whose masters start with
-    # the same list of members (--initial-cluster) has the same id, and would delete the backups of the
-    # cluster that it replaces.
+    # A random name for the series. The cluster's id would not do, because it is a hash of startup flags such
+    # as --initial-cluster. A cluster that is set up again from scratch with the same flags would get the same
+    # id, and so delete the old cluster's backups as its own.
     series: str
     # Of the last successful backup: its Unix time, its size in bytes, and the version of the cluster's
     # keyring (its cryptographic keys) at that time. All are 0 before the first backup. When the version

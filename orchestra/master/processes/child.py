@@ -57,10 +57,10 @@ from orchestra.security.auth.model import MASTER_PREFIX
 log = logs.get_logger("processes")
 
 _PR_SET_PDEATHSIG: Final = 1
-# When the parent has been silent for the first of these numbers of exchange intervals, clients are sent to
-# other masters. After the second, the child gives up leadership. That is longer than the 3 s for which an
-# overloaded parent can keep the other masters from starting a Raft election (see `busy_notifier.py`).
+# After this many intervals without a heartbeat from the parent, the child sends its clients to other masters.
 _REDIRECT_INTERVALS: Final = round(1.5 / EXCHANGE_SECONDS)
+# After this many, the child gives up leadership. It waits more than 3 s, because a parent that is merely
+# overloaded can remain the Raft leader for that long (see `busy_notifier.py`).
 _STEP_DOWN_INTERVALS: Final = round(3.2 / EXCHANGE_SECONDS)
 _PARENT_SILENT: Final = "the store of this master does not answer"
 
@@ -105,14 +105,15 @@ class Child:
             parts.port = startup.port
             # Actors are the background tasks that a supervisor runs and restarts.
             parts.parent_actors = lambda: backend.state.actors
-            # The controllers call this to learn whether this is the first term of leadership after a graceful
-            # stop of all masters. If so, they assume that an absent node was shut down, and has not crashed.
+            # The controllers call this when this master becomes the leader. It returns True if all masters
+            # were stopped on purpose just before. Nodes that have not reconnected then do not count as
+            # crashed, since they were probably shut down too.
             parts.consume_planned_stop = backend.election.consume_planned_stop
             # This is the built-in image registry. The parent tracks its uploads, since each request of an
             # upload may reach a different child.
             parts.registry.uploads = LinkedUploads(parts.registry.disk, self._link)
-            # The files of unfinished uploads ("drafts") belong to the running parent, so they must not be
-            # cleaned up as leftovers.
+            # Keeps this process from deleting the files of unfinished uploads ("drafts") as leftovers of an
+            # earlier run. They may still be in use, and the parent does that cleanup.
             parts.registry.disk.has_old_drafts = False
             # These are the cluster's address ranges for pods and Services.
             parts.network.update(startup.state.ranges)
@@ -126,8 +127,8 @@ class Child:
                 address = f"127.0.0.1:{await server.start('127.0.0.1:0')}"
                 supervisor.start("control-plane", runner.run)
                 if startup.parent_runs_control_plane:
-                    # A master begins as one process. The control plane that the parent has run since then
-                    # continues until this child has filled its informer caches, and so can take over.
+                    # The parent ran the control plane before it started children, and stops it when this
+                    # child reports that it is ready. Fill the informer caches first, to take over at once.
                     await runner.caches_filled.wait()
             else:
                 address = ""

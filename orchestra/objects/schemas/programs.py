@@ -102,12 +102,11 @@ def _compile(
             rule.message_expression, cel.STRING, error_prefix, "messageExpression must evaluate to a string"
         )
     try:
-        # These steps are the parts of a path, and have nothing to do with the budget.
-        steps, _ = resolve_field_path(node, rule.field_path)
+        field_path, _ = resolve_field_path(node, rule.field_path)
     except ValueError:
         # `checks/costs.py` reports an invalid fieldPath when the definition is written.
-        steps = ()
-    return CompiledValidationRule(rule, check, message, steps)
+        field_path = ()
+    return CompiledValidationRule(rule, check, message, field_path)
 
 
 def _expand_node(schema: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -121,8 +120,8 @@ def _expand_node(schema: Mapping[str, Any]) -> Mapping[str, Any]:
     texts = [value for value in node.constraints.enum if isinstance(value, str)]
     return {
         **vars(node.constraints),
-        # CEL's cost estimate only needs the longest string in `enum`, as the maximum size of the value. Given
-        # the whole list, it would search for that string at every use.
+        # CEL's cost estimate reads `enum` only to find the longest string, as the maximum size of the value.
+        # Passing just that string saves it from scanning a long list again and again.
         "enum": [max(texts, key=lambda text: len(text.encode(errors="replace")))] if texts else [],
         "type": node.type,
         "nullable": node.nullable,

@@ -72,8 +72,8 @@ class DeathNoticeUpdater:
 
         Raises: RuntimeLost if the spawner has ended.
         """
-        # What the masters last answered when the agent registered. Its `master` is the HOST:PORT of the
-        # master that accepted the agent last, and is empty until one has.
+        # The state of the agent's registration with the control plane. Its `master` is the HOST:PORT of the
+        # master that accepted the agent last, or "" if none has yet.
         registration = self._session.registration
         # The values from which the spawner's current notice was made.
         current: tuple[str, bool, Sequence[str]] | None = None

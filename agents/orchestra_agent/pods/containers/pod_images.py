@@ -11,9 +11,9 @@ Kubernetes Events. `PodState` is that machine's state: the pod is in a `Stage`, 
 `Phase`. A container's `plan` has the settings from its spec, and its `image` is the one that it started with.
 
 Orchestra can run a container without an image, on the node's own files. A node without Linux namespaces has
-to do so, and `why_no_images` then gives the reason. The only images that such a node can use are pushed
-folders: `orchestra push` stores them in the registry of the masters (the control plane). They contain only
-/app, and the node provides all other files.
+to do so, and `why_no_images` then gives the reason. Such a node can use only one type of image, a "pushed
+folder": a user's directory that `orchestra push` has uploaded to the image registry of the masters (the
+control plane). That image contains only /app, and the node provides all other files.
 """
 
 import asyncio
@@ -46,8 +46,8 @@ from orchestra_agent.pods.context import WorkerContext
 
 # The minimum time between two reports of a pull's progress, because each report costs the masters a write.
 _PROGRESS_INTERVAL_S: Final = 2.0
-# The delay before a container restarts for a new image. A kubelet reports a pod as ready for about a second
-# after its image has changed, and clients that read or write the pod right after their change rely on that.
+# The delay before a container restarts for a new image. A kubelet keeps the pod ready for about this long.
+# Some clients rely on that: they patch the image, and then write the pod's status at once.
 _RESTART_DELAY_S: Final = 1.0
 
 
@@ -237,11 +237,11 @@ class PodImages:
 
 
 def _may_run_without_image(container: core.Container, error: ImageFailure) -> bool:
-    """Whether a node without namespaces runs a container on its own files after failing to get the image.
+    """Whether a node without namespaces should start a container without the image that it failed to get.
 
-    If no master has answered (`masters_error` is set), the image might be a pushed folder. A container with
-    neither a command nor args then waits for the masters, and any other starts without the image. A container
-    also starts without it after ErrImageNeverPull or InvalidImageName, but not after a failed pull.
+    It should if the image is known not to be a pushed folder, and after ErrImageNeverPull or
+    InvalidImageName, but not after ErrImagePull. If the masters could not be asked whether the image is a
+    pushed folder (`masters_error` is set), it should only if the container has a command or args to run.
     """
     if isinstance(error, NotAPushedFolder):
         return not error.masters_error or bool(container.command or container.args)

@@ -10,9 +10,10 @@ from collections import deque
 from itertools import accumulate
 from typing import Final
 
-# A rise must last for one of these numbers of samples, which are half a second apart. A burst of up to one
-# second affects at most three samples. The longer span finds a lasting rise that is no higher than recent
-# short bursts.
+# A span is the number of samples, half a second apart, for which a rise must last. Either span suffices. The
+# shorter one ignores a burst of up to one second, which affects at most three samples. A rise is compared
+# with the highest earlier mean over the same span. Earlier bursts can thus hide it in the shorter span, but
+# they average out in the longer one.
 RISE_SPANS: Final = (4, 12)
 # The number of samples to keep. They cover 75 seconds, so that work that recurs every minute is among them.
 HISTORY_SAMPLES: Final = 150
@@ -35,15 +36,15 @@ class SpikeDetector:
         self._samples: deque[int] = deque(maxlen=HISTORY_SAMPLES)
         # The value that samples must exceed, derived from the last report. It is infinite before any report.
         self._threshold = float("inf")
-        # How many of the newest samples in a row exceed `_threshold`. The history is scanned only once this
-        # reaches the shortest span. `record_reported` sets it to that span instead of counting again.
+        # How many of the newest samples in a row exceed `_threshold`. It may be too high, since it only
+        # serves to skip the scan of `_samples` while a rise is impossible.
         self._streak = 0
 
     def record_reported(self, value: int) -> None:
         """Records the value that was last reported to the autoscalers."""
         self._threshold = self._threshold_for(value)
-        # The value may be a mean that hides a rise in progress, so recent samples may exceed the new
-        # threshold.
+        # Recent samples may already exceed the new threshold, so let `add` scan them without waiting for a
+        # new streak.
         self._streak = RISE_SPANS[0]
 
     def add(self, sample: int) -> int:

@@ -63,8 +63,8 @@ BY_SERVICE = "service"
 
 # The burst size of the rate limit, in seconds of the sustained rate.
 _BURST_SECONDS: Final = 5
-# A pod change is delayed until at most this long after the Service's last write. The removal of a pod that
-# stops serving is not delayed, unless its node is cut off.
+# The longest time for which the rate limit may delay a pod change, counted from the Service's last write.
+# When a pod stops serving, the change is written at once, except if the pod is on a node that is cut off.
 _DELAY_NS_MAX: Final = 4 * NS_PER_SECOND
 # Replaces _DELAY_NS_MAX for the pods of a node that was just cut off, is no longer cut off, or has a new
 # zone.
@@ -142,8 +142,8 @@ class EndpointSlicesReconciler:
         self._rate_limiter = TokenBucketLimiter(
             context.settings.slice_writes_per_second, _BURST_SECONDS, _DELAY_NS_MAX
         )
-        # While very many pods in the cluster are changing, this postpones some writes even beyond
-        # _DELAY_NS_MAX. `can_wait` in `reconcile` says which.
+        # A second rate limit, which applies only while very many pods in the cluster are changing. It may
+        # delay a write that is not urgent by up to 30 seconds more.
         self._burst_throttle = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
         self._scale_to_zero_index = scale_to_zero_index
         scale_to_zero_index.on_slices_outdated = self._queue_full_plan
@@ -264,6 +264,7 @@ class EndpointSlicesReconciler:
         due_ns = pending.written_ns + min(pending.rate_limit_delay_ns, pending.delay_ns_max)
         if has_only_pod_changes and not may_scale_to_zero and due_ns > self._now_ns():
             return requeue_at(due_ns, self._now_ns())
+        # A write is urgent if a change has lowered `delay_ns_max`, or if the Service has no ready endpoint.
         can_wait = (
             has_only_pod_changes
             and not may_scale_to_zero

@@ -98,7 +98,7 @@ class StatefulSetReconciler:
         plan = stateful_sets.plan(observed, self._clock.wall_ns())
         actions, name_conflict = self._without_blocked_pods(owner, plan.actions)
         # Under the OrderedReady policy, `plan.waiting` has the ordinals of the existing pods that wait for an
-        # earlier pod to become available. The retention policy is not applied to their claims yet.
+        # earlier pod to become available. Their claims get no new owner that would have them deleted sooner.
         await self._claims.apply_retention_policy(owner, actions, plan.waiting)
         changes = await self._apply(owner, actions)
         # The status counts the pods as they are after these changes, which the cache does not show yet.
@@ -152,10 +152,10 @@ class StatefulSetReconciler:
 
         async def prepare(pod: core.Pod) -> None:
             await self._claims.create(owner, pod)
-            # Marks the pod as one that must never run twice: its object stays until it has certainly stopped.
-            # If its data is on one node only, that node has to confirm the stop. Otherwise a node that is cut
-            # off from the control plane kills the pod after a time limit, so the pod also counts as stopped
-            # once its node has been unreachable for longer than that.
+            # `fence` annotates the pod so that it is not replaced while it may still run on an unreachable
+            # node. If its data is on one node only, that node must report that the pod has stopped. Any other
+            # pod is killed by its node after a time without contact to the control plane, and can be replaced
+            # once that time has passed.
             fence(pod, has_local_data=self._claims.is_tied_to_node(owner, pod))
             create.append(pod)
 
@@ -181,7 +181,7 @@ class StatefulSetReconciler:
             is_delete = actions.delete and not actions.create
             return ReplicaFailure("FailedDelete" if is_delete else "FailedCreate", str(error))
         state = self._backoff.state_of(owner)
-        # `round` counts the waits before held replacements. `cause` says why the most recent pod has ended.
+        # `round` is nonzero once the back-off has delayed a replacement. `cause` says why the last pod ended.
         if state.round and sum(map(is_ready, actions.ownership.owned)) < owner.spec.replicas:
             return ReplicaFailure(backoff.REASON, backoff.message_of(state.cause))
         return None

@@ -87,8 +87,9 @@ async def _run_controllers(edge: Edge) -> None:
             stack.callback(status.queue.close)
             await _RequesterWatcher(edge, requesters).follow(tasks, stack)
             stack.callback(edge.secrets.informer.subscribe(issuer.secret_changed))
-            # Only the namespace that first names a host gets certificates for it, and HTTPRoutes and
-            # GRPCRoutes count too. The index finds those in the route table, so it must be complete.
+            # Only one namespace gets certificates for a host name: the first to use it in an Ingress, a
+            # Gateway, an HTTPRoute or a GRPCRoute. `requesters` reads the routes' host names from
+            # `edge.table`, so wait until that table has all existing routes.
             await edge.wait_initial_sync()
             await issuer.start()
             tasks.start("issuer", Controller("tls-certificate", issuer, _WORKERS).run)

@@ -2,8 +2,10 @@
 
 Like kube-apiserver's master leases: each master keeps a key with a lease, which expires when the master dies.
 Renewing a lease creates no revision. The key ends with the master's API address, and its value is the
-master's name, by which the masters' built-in image registry counts the masters that store images. Masters of
-older versions, which have no such registry, leave the value empty.
+master's name.
+
+Orchestra's built-in image registry copies each image to a majority of the masters, and counts these names to
+know how many masters there are. Masters of older versions have no registry, and leave the value empty.
 """
 
 import asyncio
