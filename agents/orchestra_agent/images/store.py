@@ -9,8 +9,8 @@ It applies a container's imagePullPolicy, shares a pull between concurrent calle
   removed.
 - The *masters* run a built-in registry, which is asked first for names without a registry host. Other nodes
   (*peers*) can supply the layers of its images.
-- A *pushed folder* is an image of that registry that contains only /app. Its containers get all other files
-  from the node's root file system.
+- A *pushed folder* is an image that `orchestra push` has built from a user's folder, without a base image. It
+  contains only /app. Its containers get all other files from the node's root file system.
 - A tag has *moved* when the masters have told the node that it now names another image in their registry.
 - A *record* is the metadata of one local image. Its `names` map each name to the sequence number of the pull
   that has set it, and its `parts` are the base names of the image's files and folders in the store.
@@ -124,8 +124,9 @@ class NodeImages:
     async def open(self, id_maps: str | None = None) -> None:
         """Loads the images that are on disk. Raises: OSError.
 
-        `id_maps` are the uid and gid maps of a rootless agent; images that were unpacked with other maps are
-        discarded. Pass None to skip that check: for an agent that is root, and while containers are running.
+        `id_maps` are the uid and gid maps of a rootless agent. Images that were unpacked with other maps have
+        the wrong file owners, and are discarded. None keeps all images. Pass it if the agent is root, or if
+        containers from before the agent's restart still run, since they use their images.
         """
         if id_maps is not None and self._layout.adopt_id_maps(id_maps):
             log.warning("images will be pulled again, because the agent's uid and gid maps have changed")
@@ -317,8 +318,9 @@ class NodeImages:
     async def _free_disk_space(self) -> bool:
         """Removes unused images after a pull has filled the disk. Returns whether any image was removed.
 
-        The size that the pull needs is unknown, so the goal is to double the available space. Nothing is
-        removed if the unused images are too small for that, unless the disk has run out of inodes.
+        The size that the pull needs is unknown, so each call tries to double the available space, and `_pull`
+        then retries. Nothing is removed if the unused images are too small for that, unless the disk has run
+        out of inodes.
         """
         budget = DiskBudget(self._layout.root, disk_thresholds(self._layout.root, self.eviction))
         # This is what may still be used before the disk reaches the eviction thresholds.
@@ -367,9 +369,11 @@ class NodeImages:
         """Handles the puller's messages for one pull, and registers the resulting image.
 
         The first message has the image's `id` and `parts`, the name of its record's folder (`key`), and the
-        digest of the pull secret that was accepted (`secret`). With `only_masters` or `only_folders`, the job
-        asks only the masters' registry, and the message has no `id` if it gets no suitable image there.
-        `unanswered` is the error if the masters could not be asked.
+        digest of the pull secret that was accepted (`secret`).
+
+        If `present` is given or `only_pushed_folders` is set, the puller asks only the masters' registry. The
+        message then lacks `id` if no suitable image was found there. If the masters could not be asked, it
+        has the error under the key `unanswered`.
         """
         try:
             found = await job.receive()

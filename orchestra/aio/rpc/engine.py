@@ -50,8 +50,9 @@ def new_server(
     methods: the gRPC methods, by path.
     calls_max: the limit of concurrent calls on all connections together.
     response_bytes_max: -1 means no limit.
-    needs_origin: the server authenticates callers by their connection. That forces Orchestra's own engine,
-        because grpcio does not expose connections.
+    needs_origin: the server authenticates callers, so it must know each call's connection (its "origin"), for
+        example to check the client certificate. That forces Orchestra's own engine, because grpcio does not
+        expose connections.
     web: the handler for HTTP requests that are not gRPC calls.
     Raises: UsageError.
     """
@@ -65,7 +66,8 @@ def new_server(
             request_bytes_max=request_bytes_max,
             response_bytes_max=response_bytes_max,
             tls=tls,
-            # A guarded server at its limit of connections closes an unauthenticated one to accept a new one.
+            # With this set, a server at its connection limit closes an unauthenticated connection to make
+            # room for a new one.
             is_guarded=needs_origin,
             web=web,
         )

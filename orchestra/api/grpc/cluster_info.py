@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 # The prefix of all objects' keys in the store.
 REGISTRY: Final = kinds.REGISTRY.encode()
-# A detour is a node that cannot reach every master. A status lists at most this many.
+# A status lists at most this many `detours`: one entry for each node that has failed to reach some master.
 DETOURS_MAX: Final = 100
 _STATUS: Final = f"/{api.DESCRIPTOR.services_by_name['Cluster'].full_name}/Status"
 
@@ -103,7 +103,7 @@ class ClusterService:
                 await self._objects.store.range(Range(REGISTRY, count_only=True))
             return await self._forwarding.unary(_STATUS, request.SerializeToString(), context)
         if request.try_masters:
-            # Asks a sample of nodes to connect to every master, which updates the detours.
+            # Asks a sample of nodes to connect to every master, so that their `detours` below are current.
             await hub.reachability.try_masters()
         leader = self._leader()
         # Counts all objects. As in etcd, a serializable read is answered from one member's local data.
@@ -140,10 +140,11 @@ class ClusterService:
         return api.CheckExtensionsResponse(faults=await checks.ExtensionChecks(self._objects).faults())
 
     async def HomeRoot(self, request: api.HomeRootRequest, context: Context) -> api.HomeRootResponse:
-        """Returns the root certificate of the CA that signs Ingress certificates for private host names."""
+        """Returns the root certificate of the CA for Ingresses with private host names, such as `web.lan`."""
         authority = await import_in_thread("orchestra.control.edge.certificates.ca_secrets")
-        # `home_authority` reads or creates the CA's Secret. `guarded(())` gives it a store without the
-        # admission plugins that check the API caller. The caller gets only the public certificate.
+        # The first call of `home_authority` creates the CA's Secret. That write is Orchestra's own, so it
+        # must not be subject to the admission checks on this caller. `guarded` returns a store that skips
+        # them, and `()` adds no preconditions. The caller gets only the public certificate.
         return api.HomeRootResponse(
             certificate=(await authority.home_authority(self._objects.guarded(()))).root
         )

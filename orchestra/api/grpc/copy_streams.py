@@ -74,8 +74,8 @@ async def stream_command(
     session = hub.session(node)
     if session is None:
         raise Unavailable(f'the agent of node "{node}" is not connected')
-    # `has_images` means that the agent supports image commands, which came in the same release as volume
-    # commands.
+    # Agents of Orchestra 0.3.0 support neither image commands nor CopyCommands. Both were added in the same
+    # release, so the flag for image commands also tells whether the agent can copy.
     if not session.has_images:
         raise BadRequest(f'the agent of node "{node}" is too old for volumes (0.3.0): upgrade it')
 
@@ -91,8 +91,8 @@ async def stream_command(
         yield streams.StreamInput(end=True).SerializeToString()
 
     try:
-        # `open_stream` sends the agent the result of `open_message`, upon which the agent opens the stream.
-        # "volume's data" names the stream in error messages.
+        # `open_stream` calls `open_message` with a new stream id, and sends that message over the session.
+        # The agent then opens a gRPC stream to the leader. "volume's data" names it in error messages.
         async with aclosing(open_stream(hub, session, "volume's data", open_message, inputs())) as outputs:
             async for encoded in outputs:
                 output = streams.StreamOutput.FromString(encoded)

@@ -8,8 +8,10 @@ as "get this pod", expressed as authorization `Attributes`. Each request passes 
    between their form in requests and responses and their form in the store.
 
 A custom kind may be so new that this master (control plane server) does not know it in the first step. Its
-rights are then checked in the second step. A "version" (`Resource`) is one API version of a kind, and
-`version.stored` is the `Kind` in which its objects are stored.
+rights are then checked in the second step.
+
+A `Resource`, here named `version`, is one API version of a kind, such as Widget in example.com/v2. All
+versions of a kind share one `Kind` object, `version.stored`, which describes the objects as they are stored.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -91,8 +93,8 @@ def access_rule_for(kinds: Registry, method: str) -> AccessRule:
 def _built_in_kind(request: Any) -> Kind | None:
     """Returns the request's built-in kind, or None for any other kind. Raises: BadRequest, NotFound."""
     if type(request) in _REQUESTS_WITH_OBJECT:
-        # `request.object` is an envelope, with one protobuf field for each built-in kind (named by the kind's
-        # `oneof`), and the field `custom`. `unwrap` returns the one that is set.
+        # `request.object` is a protobuf oneof with a field for each built-in kind, and the field `custom`.
+        # `unwrap` returns the value of the field that is set. `Kind.oneof` is the name of a kind's field.
         obj = unwrap(request.object)
         if obj is None:
             raise BadRequest("the request has no object: set one of the fields of object")

@@ -126,6 +126,7 @@ _FROM_FILE = Flag("from-file", "A file (its name is the key), KEY=FILE, or a fol
 _DATA_FLAGS = (
     *_COMMON_FLAGS,
     _FROM_FILE,
+    # Both "list" and "array" flags may be repeated, but only a "list" splits its value at commas.
     Flag("from-literal", "A key with its value (KEY=VALUE).", type="array"),
     Flag("from-env-file", "A file with a line KEY=VALUE for each key.", type="list"),
 )

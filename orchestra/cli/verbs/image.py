@@ -65,6 +65,7 @@ async def _run_on_nodes(session: Session, action: Callable[[str], Awaitable[None
         try:
             await action(node)
         except NotSupported:
+            # Orchestra 0.3.0 does not have the API calls for images.
             return "error: a master is too old for images (0.3.0): upgrade it"
         except ApiError as error:
             if is_connection_failure(error):

@@ -91,8 +91,8 @@ async def wait_for_object(
                 limit.reschedule(asyncio.get_running_loop().time() + seconds)
 
         async with asyncio.timeout(seconds) as limit:
-            # Watch the image pulls of all pods in the namespace, because this object's pods may depend on
-            # others. The three callbacks are for progress, for failures, and for the arrival of more bytes.
+            # Watch the image pulls of all pods in the namespace: a web server, say, may not get ready until
+            # its database is pulled. The callbacks are for progress, for failures, and for new bytes.
             pulls = PullReporter(show, say or show, extend_timeout).watch(client, namespace)
             # Both run until one of them ends. None means that the watch has no timeout of its own.
             await first_of(watch_objects_until(client, watched, namespace, is_done, None), pulls)

@@ -1,8 +1,12 @@
 """The scheduler, which chooses a node for each pod. See docs/scheduling.md.
 
-`scheduler` takes pods from the queue in its `cache`, runs the scheduling cycle, and has `binding` write the
-result. `preemptor` evicts pods of a lower priority, and `rebalancer` evicts pods that would be placed better.
-These modules read API objects through informers, and write them to the control plane's object store.
+These modules read API objects through informers, and write them to the control plane's object store:
+
+    cache        holds the known nodes and pods, and the queue of pending pods
+    scheduler    takes pods from that queue, and runs the scheduling cycle
+    binding      writes the chosen node to the pod
+    preemptor    evicts pods of a lower priority
+    rebalancer   evicts pods whose replacements would get a better node, like Kubernetes' descheduler
 
 The subpackages do no I/O, so the command line and the node autoscaler run them on a copy of the cluster:
 

@@ -4,12 +4,13 @@ This is the REST API's fast path for lists and watches of many similar objects. 
 and values as that of the normal encoder, `served_json`.
 
 Pods share most of their parts. So each field caches the JSON of the encoded values that it has seen, and each
-message type caches its layout: where the fields begin in a message of a given length. A message then takes
-one call to slice it, and one lookup for each field. A cached layout is only a guess, so each field verifies
-that the bytes it gets are entirely its own. Anything unusual falls back to the normal encoder.
+message type caches its layout: where the fields begin in a message of a given length. One `Struct.unpack`
+then splits a message into its fields, and each field costs one lookup. A cached layout is only a guess, so
+each field checks the tag and length of its bytes. Anything unusual falls back to the normal encoder.
 
-An object's metadata, spec and status as a whole are seldom seen twice, so caching them does not help. If
-their layout recurs, they get a template (see `json_templates.py`), which is filled with the differing values.
+An object's metadata, spec and status are seldom identical to another's, so caching them does not help. But
+among the pods of a workload they differ only in some strings and times. They are therefore written from a
+template: a prepared JSON text with holes for those values (see `json_templates.py`).
 
 The fields of an `inline` message appear directly in its parent's JSON. An `always_written` field appears even
 if it is unset. The functions `served_*` give the values that Kubernetes' API server would write.
@@ -38,7 +39,7 @@ from orchestra.objects.codec.json_templates import JsonTemplate, make_template
 from orchestra.objects.codec.schema import Field, Schema, Shape, schema_of
 from orchestra.pb import meta
 
-# When the caches exceed this size, all of them are cleared. Common values return with the next object.
+# When the caches exceed this size, all of them are cleared. They quickly fill with the common values again.
 MEMORY_BYTES_MAX = 4 << 20
 # Longer encoded values are not cached.
 VALUE_BYTES_MAX = 8 << 10
@@ -159,8 +160,8 @@ class _FieldCache(dict[bytes, str]):
     def __missing__(self, data: bytes) -> str:
         misses = _cache_budget.misses = _cache_budget.misses + 1
         text = self._write(data)
-        # If a nested lookup has missed too, the value has a new part, such as a name. Such a value is seldom
-        # seen again, and would push common values out of the cache.
+        # If `_write` has raised the count of misses, a field inside this value was not cached either, such as
+        # a unique name. The value is then unlikely to recur, and would push common values out of the cache.
         is_worth_caching = _cache_budget.misses == misses and len(data) <= VALUE_BYTES_MAX
         if is_worth_caching and not (self._is_annotations and _LAST_APPLIED in data):
             _cache_budget.keep(self, data, text, len(data) + len(text))

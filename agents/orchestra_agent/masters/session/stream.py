@@ -8,9 +8,12 @@ master's Welcome it sends reports, Events and heartbeats. The master sends batch
 
 A receipt is the leader's confirmation that it has stored all reported pod statuses. It lets the next Register
 omit them (see `outbox.py`). The *pace* is the set of heartbeat and ping intervals, which are longer in a
-large cluster. The node's *lease* lets it run pods that must never run twice (see `registration.py`). A
-heartbeat asks to renew it by setting `asked_ns` to the agent's monotonic time, and the master's message Heard
-renews it from that time on. Heartbeats ask only while a pod on the node needs the lease (`lease_wanted`).
+large cluster.
+
+The node's *lease* keeps a StatefulSet's pod from running on a disconnected node while its replacement runs
+elsewhere: the node stops such pods before the lease ends (see `registration.py`). While it has such a pod
+(`lease_wanted`), each heartbeat asks for a renewal by setting `asked_ns` to the agent's monotonic time. The
+master answers with the message Heard, which renews the lease from that time on.
 """
 
 import asyncio
@@ -107,8 +110,9 @@ class SessionStream:
         # The batches that are applied but not yet acknowledged, oldest first. Each has its sequence number,
         # and the task, if any, that ends when the node's Service routing and ingress proxy have applied it.
         self._unacknowledged: deque[tuple[int, asyncio.Task[None] | None]] = deque()
-        # The tasks that are blocked in a read or a write. Cancelling such a task would cancel the call, which
-        # may have to stay open after `serve` until the leader has accepted the next session.
+        # The tasks that are blocked in a read or a write. `serve` does not cancel them, as that would end the
+        # call. While the agent switches masters, the old call must stay open until the new one is accepted,
+        # or the leader would consider the node lost.
         self._tasks_in_call: set[asyncio.Task[object] | None] = set()
         self._has_returned = False
 
@@ -120,10 +124,11 @@ class SessionStream:
         register = message.register
         # This tells the master that the agent's version understands the pace.
         register.follows_pace = True
-        # Before its first session, the agent may be refused with a list of masters, of which it then picks
-        # one at random. A large cluster does this to spread its agents over the masters.
+        # This is true only at start-up. It allows the master of a large cluster to answer with Refused and a
+        # list of all masters. The agent then connects to a random one, which spreads the agents over them.
         register.may_choose_master = context.masters.may_choose_master
-        # This replaces the pod reports by the last receipt. They are sent later if the master rejects that.
+        # If there is a receipt, it goes into the message in place of the pod statuses that it covers. Those
+        # are `left_out`, and are sent after all if the Welcome does not accept the receipt.
         left_out = context.outbox.use_receipt(register)
         await self._write(message)
         async with asyncio.timeout(timeout_s):
@@ -143,8 +148,9 @@ class SessionStream:
     async def serve(self, relayed_to: str) -> wire.Refused | None:
         """Exchanges messages until the stream ends.
 
-        Returns the master's refusal, or None after a Goodbye. It also returns None if this master is silent
-        and another one answers, or if a relayed session can move to the leader.
+        Returns the master's refusal, or None after a Goodbye. It also returns None when the agent should
+        switch masters: this one has stopped responding and another one answers, or this one only relays the
+        session and the leader has become reachable directly.
 
         relayed_to: the leader's address if another master relays the session, otherwise "".
         Raises: CallError, OSError, EOFError.
@@ -223,7 +229,7 @@ class SessionStream:
                 case "welcome":
                     self._handle_later_welcome(message.welcome)
                 case "heard":
-                    # `extension_ms` is how much longer than usual this lease lasts.
+                    # A large cluster adds `extension_ms` to the lease, as its failovers take longer.
                     context.registration.renew_lease(message.heard.asked_ns, message.heard.extension_ms)
                 case "receipt":
                     context.outbox.take_receipt(message.receipt)

@@ -125,7 +125,7 @@ async def read_counters(
         found.append(Counters(uid=uid, values=_totals(*([usage[uid]] if uid in usage else parts))))
         found[-1].namespace = allocated.metadata.namespace
         found[-1].name = allocated.metadata.name
-        # `pids` only sets the limit of processes in the result, which is not needed here.
+        # `limits_of_pod` requires a process limit (0 is none), but only its memory limit is used here.
         _add_available(found[-1], limits_of_pod(allocated, pids=0).memory)
         details.append((found[-1], uid, {}))
         directories.append((found[-1], worker.directory))
@@ -264,8 +264,8 @@ def _add_details(
                 if field in fields:
                     key, factor = fields[field]
                     counters.values[key] = int(number) * factor
-        # Without a memory controller only the working set is known, as the processes' resident memory.
-        # Clients of the summary expect these fields whenever there is a working set.
+        # Without a cgroup memory controller, the loop above finds neither of these values. Clients of
+        # /stats/summary expect them, so they default to the working set, which the runtime always reports.
         for key in ("usage_bytes", "rss_bytes"):
             counters.values.setdefault(key, counters.values["working_set_bytes"])
         for name, folder in folders.items():

@@ -22,8 +22,8 @@ def apply_fs_group(top: Path, group: int, *, skip_if_top_matches: bool) -> None:
     """
     if skip_if_top_matches and _has_group_access(top.stat(), group):
         return
-    # This yields only directories and regular files, each directory after its entries. The paths are in
-    # /proc/self/fd, so that no symbolic link can lead out of the volume.
+    # `walk` yields only directories and regular files, each directory after its entries. It opens each one
+    # and yields /proc/self/fd/N as its path, so a pod cannot redirect the chown by swapping in a symlink.
     for path, status in walk(top):
         if not _has_group_access(status, group):
             os.chown(path, -1, group)

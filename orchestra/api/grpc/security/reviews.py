@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 class ReviewsService:
     """Implements the Reviews service with `gate`, the master's authenticator and authorizer.
 
-    The gate's `credential_cache` is its cache of the cluster's stored credentials, and its `keys` are the
-    master's signing keys and the trusted certificate authorities.
+    The gate's `credential_cache` reads and writes the records with which users and nodes authenticate, such
+    as the dashboard's sessions. Its `keys` are the master's signing keys and the trusted CAs.
     """
 
     def __init__(self, gate: Gate) -> None:
@@ -82,10 +82,7 @@ class ReviewsService:
         return pb.UserInfo(name=user.name, groups=user.groups)
 
     async def Authorities(self, request: pb.AuthoritiesRequest, context: Context) -> "Certificate":
-        """Returns the CA certificates that clients should trust.
-
-        The same message type can also carry a newly issued client certificate. That field stays empty here.
-        """
+        """Returns the CA certificates that clients should trust. The response has no client certificate."""
         await self._gate.credential_cache.wait_ready()
         return self._gate.keys.certificate()
 

@@ -2,9 +2,10 @@
 
 `orchestra.api.rest.assembly` calls it when it assembles a master's REST API.
 
-The arguments of a `RestRoute` are the API version, the resource, the kind, and a function that returns the
-kind's protobuf class (`message`), or None if no object is sent. `is_stream` marks long-running requests,
-which have no deadline. `with_admission` makes a handler run only if admission control allows the request.
+The first arguments of a `RestRoute` are the API version, the resource and the kind. The fourth, `message`,
+loads the kind's protobuf class. It is None for routes such as exec, which exchange no API object. `is_stream`
+marks long-running requests, which have no deadline. `with_admission` makes a handler run only if admission
+control allows the request.
 """
 
 from collections.abc import Sequence

@@ -49,8 +49,8 @@ class DrainNotifier:
     def start_leading(self) -> None:
         """Makes drains wait for the agents of a large cluster, which need time to find a new leader."""
         if delay_ms := self._delay_ms():
-            # Drains wait for every open session. So this placeholder session delays them for `delay_ms`,
-            # until `_arrival_timer` closes it.
+            # A pod is drained once the agents of all open sessions have confirmed that they no longer route
+            # to it. This placeholder never confirms, so it holds up drains until `_arrival_timer` closes it.
             self.drains.session_opened(_UNCONNECTED_AGENTS)
             self._arrival_timer = asyncio.get_running_loop().call_later(
                 delay_ms / 1000, lambda: self.notify(self.drains.session_closed(_UNCONNECTED_AGENTS))
@@ -81,8 +81,10 @@ class DrainNotifier:
     def pod_stopping(self, pod: core.Pod, *, until_deadline: bool, awaits_slice: bool) -> None:
         """Begins the drain of a pod that is being deleted.
 
-        With `until_deadline`, the drain lasts until its deadline in any case. With `awaits_slice`, it also
-        waits for an EndpointSlice that lists the pod as terminating.
+        until_deadline: do not end the drain before its deadline. This is for a pod that was terminating
+            before this server became the leader: agents that have not connected yet may still route to it.
+        awaits_slice: also wait for an EndpointSlice that lists the pod as terminating, because an earlier
+            update that lists it as ready may still arrive.
         """
         now_ns = self._clock.monotonic_ns()
         delay_ns = self._delay_ms() * NS_PER_MS

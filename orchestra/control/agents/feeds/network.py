@@ -59,8 +59,8 @@ def _network_of(node: core.Node, why_no_cidrs: str = "") -> agent.OrderedObject:
         why_no_cidrs=why_no_cidrs,
         # If this is true, other nodes treat an unanswered test packet as a network fault.
         is_awake=answers_probes(node),
-        # Only an agent that does not run as root sets IDS_LABEL, to the limit on its containers' user ids. On
-        # its node, a userspace program receives the VXLAN packets instead of the kernel.
+        # A node has IDS_LABEL only if its agent does not run as root. There, a userspace program receives the
+        # VXLAN packets instead of the kernel.
         is_rootless=IDS_LABEL in labels and labels.get(NETWORK_LABEL) == VXLAN,
         # Load balancers should send no new connections to a node that is about to be deleted.
         is_leaving=node.metadata.HasField("deletionTimestamp")
@@ -116,8 +116,9 @@ class NetworkFeed:
                 load_balancer_pool=ranges.pool,
             )
             # An agent that reconnects is normally sent only the objects that have changed. ALWAYS_NEW, in
-            # place of a resourceVersion, makes it get this update every time. ALL_PODS makes the update reach
-            # a node before the pods, of any namespace, that are sent from now on.
+            # place of a resourceVersion, makes it get this update every time.
+            # The last argument orders the delivery. It is the namespace whose pods must not be sent to an
+            # agent ahead of this update, and ALL_PODS stands for all namespaces.
             self._rounds.put(
                 _CLUSTER, _encode_update(agent.OrderedObject(cluster_network=network)), ALWAYS_NEW, ALL_PODS
             )

@@ -20,8 +20,8 @@ class ControllerSettings:
     # How long a lost node keeps its pods before they are evicted. An agent needs less time than this to
     # reconnect to another master.
     node_eviction_grace_ms: int = 400
-    # The duration of a node's lease. An agent that reaches no master for this long kills the pods that must
-    # never run twice at once, such as those of StatefulSets, so that they can safely be replaced elsewhere.
+    # An agent that reaches no master for this long kills its StatefulSet pods (those with the annotation
+    # orchestra.dev/at-most-one: "true"). Their replacements wait for that, so no such pod runs on two nodes.
     node_lease_ms: int = LEASE_MS
     # How long agents have to connect after the master has started, or after a disruption has ended.
     startup_grace_ms: int = 10_000
@@ -30,8 +30,8 @@ class ControllerSettings:
     large_nodes: int = 100
     # During a disruption, the pods of only one node are evicted in each such interval.
     disrupted_eviction_interval_ms: int = 10_000
-    # While at least this many nodes are lost, their pods are removed from all EndpointSlices at once, without
-    # first writing each pod's status.
+    # While at least this many nodes are lost, their pods are removed from all EndpointSlices at once. With
+    # fewer, each pod is first marked as not ready, which takes one write for each pod.
     many_lost_nodes: int = 16
     # Above this rate of EndpointSlice writes, further changes of a Service's endpoints are batched.
     slice_writes_per_second: int = 100

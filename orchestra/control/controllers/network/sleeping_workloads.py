@@ -47,7 +47,7 @@ class ScaleToZeroEntry:
     workload: ScalableObject
     # The Services that select its pod template, by name. The value is False for a headless Service.
     services: dict[str, bool] = field(default_factory=dict)
-    # Whether a connection or a request was reported that the scale-to-zero controller has not handled yet.
+    # Set by `record_use` when a client wants to reach the workload, until the controller has handled that.
     has_pending_use: bool = False
     # Whether its endpoints are withdrawn, because it is about to sleep.
     are_endpoints_withdrawn: bool = False
@@ -117,10 +117,11 @@ class ScaleToZeroIndex:
         return entry.are_endpoints_withdrawn or is_deleting(pod) or bool(waking_replicas(entry.workload))
 
     def event_rate_limit_group(self, obj: ApiObject) -> str:
-        """Returns the name of the rate limit for events about an indexed workload or its pods, or else "".
+        """Returns the key under which Kubernetes Events about `obj` are rate-limited together.
 
-        All pods of the workload share one limit, because each wake creates new pods, whose events would pile
-        up. The workload has a separate limit, so that its events and its pods' do not crowd each other out.
+        It is "" unless `obj` is an indexed workload or one of its pods. All pods of a workload share one key,
+        because each wake creates new pods, whose Events would pile up. The workload itself has another key,
+        so that its Events and those of its pods do not crowd each other out.
         """
         kind = kind_of(obj)
         metadata = obj.metadata

@@ -12,8 +12,9 @@ check affinity and topology spread. The latter return an Exclusion for each rule
 `candidates.find_node(nodes, start)` searches a set for a node with room, beginning at the node number
 `start`. `shortages` lists why one node has no room.
 
-A caller may limit the work of one call, so that it does not block the event loop (`model/work_budget.py`).
-The methods then raise DecisionPaused at that limit, and repeating the call continues the work.
+Filling the caches for thousands of nodes could block the event loop, so a caller may set a work budget
+(`model/work_budget.py`). When it is used up, the methods here raise DecisionPaused. The caller can then yield
+to the event loop and call again, since the caches keep their partial results.
 """
 
 from collections import Counter
@@ -133,16 +134,18 @@ class SchedulingCycle:
                     by_reason = {affinity.REJECTION_REASON: nodes.all ^ node.bit, reason: node.bit}
         else:
             # `partition` groups the nodes by their rejection reason, and caches the result under `key`. So
-            # the key must have every field of the shape that a node filter reads. `needs` has what the pod
-            # needs from its node: features of the container runtime (`isolation`), a pod network, and the
-            # enforcement of the NetworkPolicy named `policy`.
+            # the key must have every field of the shape that a node filter reads. Not every node supports
+            # what the fields in `needs` ask for:
+            # - `isolation`: features of the container runtime, such as privileged containers.
+            # - `needs_pod_network`: the pod cannot run in the host's network.
+            # - `policy`: names a NetworkPolicy that selects the pod, which the node must be able to enforce.
             needs = shape.isolation, shape.needs_pod_network, shape.policy
             key = "node filters", shape.node_selector, shape.affinity_bytes, shape.tolerations, needs
             by_reason = nodes.partition(key, partial(_node_filter_reason, shape))
         return volumes.apply_volume_constraints(by_reason, shape, nodes)
 
     def potential_nodes(self, shape: PodShape) -> NodeSet:
-        """Returns the nodes where preemption might help: those that only other pods can keep the pod off."""
+        """Returns the nodes for preemption to try. It omits those where evicting pods cannot help."""
         nodes = self._nodes_by_reason(shape).get(None, 0)
         # An exclusion is resolvable if evicting pods may lift it.
         return nodes & ~union(
@@ -215,8 +218,8 @@ class SchedulingCycle:
         found = []
         for exclusion in self.exclusions(shape):
             if exclusion.nodes & node.bit:
-                # This counts, for each topology domain, the pods that the rule selects (`counter.query`). It
-                # is None if the node is excluded only because the pod has an invalid selector.
+                # `counter` has the number of pods that match the rule's selector (`counter.query`) in each
+                # topology domain. It is None if the exclusion is due to an invalid selector of this pod.
                 counter = exclusion.counter
                 domain = node.labels.get(exclusion.key)
                 if counter is None or not counter.count_at(node):

@@ -26,8 +26,8 @@ class NodeIsolation:
         if not shape.isolation:
             return None
         labels = node.labels
-        # RUNTIME_LABEL names the node's container runtime. If the agent runs without root, USER_LABEL has its
-        # user ID, and containers can run as any user ID that is less than the value of IDS_LABEL.
+        # RUNTIME_LABEL names the node's container runtime. The other two labels limit runAsUser on a node
+        # whose agent runs without root: USER_LABEL=1000 and IDS_LABEL=500 allow the IDs 1000 and 0 to 499.
         missing = first_unmet_requirement(
             shape.isolation, *(labels.get(key, "") for key in (RUNTIME_LABEL, USER_LABEL, IDS_LABEL))
         )

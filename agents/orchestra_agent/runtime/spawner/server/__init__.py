@@ -1,5 +1,5 @@
-"""The spawner's event loop: it answers the agent and supervises running containers.
+"""The spawner's event loop, which supervises containers and serves requests from the node's agent.
 
-The spawner is the small process on each node that is the parent of every container, like containerd's shim.
-Start reading at `daemon.py`.
+The agent is Orchestra's kubelet. The spawner is a separate, small process on each node that is the parent of
+every container, like containerd's shim. Start reading at `daemon.py`.
 """
