@@ -124,7 +124,7 @@ class EtcdBackend:
         await asyncio.get_running_loop().create_future()
 
     def set_cold(self, cold: bool) -> None:
-        """Does nothing, since this election cannot avoid a master whose caches are still filling ("cold")."""
+        """Does nothing. Only the embedded store's election prefers masters whose informers have synced."""
 
     async def transfer_leadership(self) -> None:
         """Withdraws this master's address, which removes it from the Service `kubernetes`.
@@ -154,8 +154,8 @@ async def open_etcd(settings: MasterSettings) -> EtcdBackend:
         port = int(settings.listen.rpartition(":")[2])
         election = EtcdElection(store, settings.name, settings.api_address(port))
         log.info("opened the store", etcd=",".join(settings.etcd), revision=store.revision)
-        # A new cluster stores its cryptographic keys before its first namespace. So without the namespace
-        # `default`, the cluster is new.
+        # The cluster is new if etcd has no namespace `default`. Only then may `open_gate` generate the
+        # cluster's cryptographic keys.
         namespaces = await store.range(Range(NAMESPACE.key("", NAMESPACE_DEFAULT).encode(), count_only=True))
         gate = await open_gate(settings, is_new=not namespaces.count)
         presence = MasterPresence(store, settings.name)

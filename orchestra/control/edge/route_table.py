@@ -79,8 +79,8 @@ class RankedRule(NamedTuple):
     encoded: bytes
     # The rule's path, or the literal text with which its regular expression begins.
     start: str
-    # Whether the rule replaces an invalid one. It then answers with an error, and matches every request that
-    # the invalid rule might have matched (see objects/network/path_patterns.py).
+    # Whether this is a substitute for a user's rule that has an invalid regular expression. It matches every
+    # request that the user may have meant, and answers with an error, so that none reaches another backend.
     is_widened: bool
 
 
@@ -88,8 +88,8 @@ def rank_rule(rule: routes.Rule, tier: Tier = Tier.ROUTE, *, widens: str | None 
     """Ranks a rule by the Gateway API's precedence: exact path, longest prefix, method, headers, parameters.
 
     A regular expression ranks just before the literal prefix with which it begins.
-    widens: for a rule that replaces an invalid one, the invalid rule's path. Its length ranks the rule among
-        the regular expressions with the same prefix.
+    widens: the path as the user wrote it, if `rule` is a substitute (see `RankedRule.is_widened`). Of two
+        regular expressions with the same prefix the longer comes first, and `len(widens)` is used for that.
     """
     path = rule.path
     if path.type == routes.Match.PATTERN:
@@ -405,7 +405,7 @@ def _merge_host_parts(
     winners: dict[bytes, tuple[tuple[int, ...], str]] = {}
     for rank, rule, source in sorted(candidates, key=itemgetter(0)):
         if rule.is_widened:
-            # No user has written its match conditions, so it conflicts with no other rule.
+            # Its match conditions are generated, so it is not reported as a conflict with a user's rule.
             served.append((rule, source))
         elif (winner := winners.get(rule.match)) is None:
             winners[rule.match] = rank, source
@@ -414,8 +414,8 @@ def _merge_host_parts(
             # Only equal ranks conflict. A rule with a later rank, such as a default backend, is a fallback.
             conflicts.setdefault(source, []).append(RouteConflict(key, winner[1], rule.match))
     if any(rule.is_widened for rule, _ in served):
-        # A rule that replaces an invalid one must not hide other namespaces' valid rules entirely, so
-        # `serving_order` moves it behind those. An outline has the properties of a rule that this needs.
+        # The substitute for an invalid expression such as `/(` matches every path, and would take all
+        # requests from another namespace's rule for `/`. `serving_order` moves it behind such rules.
         outlines = [RuleOutline(source, rule.start, rule.is_widened) for rule, source in served]
         served = [served[index] for index in serving_order(outlines)]
     body = b"".join([host.SerializeToString(), *(rule.encoded for rule, _ in served)])

@@ -112,8 +112,8 @@ class Binder:
             self._cache.preparing.discard(pod.metadata.uid)
 
     async def _preempt(self, pod: core.Pod, preemption: Preemption, obstacle: str) -> None:
-        # A victim is "harmless" if it is terminating or was never bound. In the second case it is not
-        # evicted, and only loses its reservation.
+        # A "harmless" victim without a node is a pod for which the scheduler has only reserved resources on
+        # this node. There is nothing to evict, so those resources are just freed.
         for victim in preemption.victims:
             if victim.is_harmless and not victim.pod.spec.nodeName:
                 self._cache.release(victim.pod.metadata.uid)

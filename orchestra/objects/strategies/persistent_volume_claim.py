@@ -76,8 +76,8 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
     ) -> None:
         """Keeps volumeName and storageClassName if the update omits them. The cluster may have set them.
 
-        `validate_before_defaults` reports the omission of a value. That rejects a write through the REST API,
-        and is a warning for other writes.
+        If the stored value is not empty, `validate_before_defaults` also reports the omission. So a REST
+        client's update is rejected, while any other update keeps the old value and gets a warning.
         """
         for field in ("volumeName", "storageClassName"):
             if old.spec.HasField(field) and not new.spec.HasField(field):

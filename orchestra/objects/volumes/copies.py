@@ -102,19 +102,20 @@ class Task:
     problem: str = ""
     # A description of the copied data, for the final message.
     summary: str = ""
-    # A move also moves the other volumes of this volume's pods, and all go through the stages together. This
-    # equals `stage` once this volume's data has been copied in that stage, so that it has only the other
-    # volumes to wait for. Otherwise it is "".
+    # The stage whose copying this volume has finished, or "". Volumes that share a pod move together, so this
+    # one then waits for the others before it enters the next stage, which resets the field to "".
     ready: str = ""
 
 
 @dataclass(slots=True)
 class Cleanup:
-    """A clean-up that a node still has to do: remove folders, or keep the volume's outdated data.
+    """Work that a node still has to do after a task or a change of the replica. There are three cases:
 
-    With only `keep`, the node renames its folder with the volume's data to `keep.folder`, and `keep` is then
-    recorded as a snapshot or as the replica. If `remove` is set too, `keep` describes data that an
-    interrupted INSTALLING stage may have set aside. It is recorded as a snapshot if its folder exists.
+    - Only `remove` is set: the node deletes these folders.
+    - Only `keep` is set: the node's data of the volume is outdated, for example after a move. The node
+      renames it to `keep.folder`, and the controller adds `keep` to the record as a snapshot or the replica.
+    - Both are set: a task has failed while INSTALLING, perhaps after renaming the old data to `keep.folder`.
+      The node deletes the folders in `remove`. If `keep.folder` exists, the controller adds it as a snapshot.
     """
 
     node: str

@@ -101,8 +101,8 @@ _ALARMS = tuple(AlarmType)
 _RANGE_OPTIONS = tuple(field.name for field in pb.Range.DESCRIPTOR.fields if field.name != "key")
 _range_options = attrgetter(*_RANGE_OPTIONS)
 _DEFAULT_RANGE_OPTIONS = _range_options(Range(b""))
-# Decoded nested transactions up to this size are cached. All writes of one leader contain the same nested
-# transaction, which checks that its term is still current.
+# Decoded nested transactions up to this size are cached, because the same one recurs in every write of the
+# controllers: it checks that their master (control plane server) is still the elected leader.
 _CACHED_TXN_BYTES_MAX = 256
 # By result and target: the start of an encoded Compare, which is these two fields and the tag of `key`.
 _COMPARE_HEADS = [

@@ -1,6 +1,7 @@
 """Reads the CPU and memory counters of autoscaled pods' containers, cheaply enough to do it twice a second.
 
-`reporter.py` calls `NodeSampler`. A *run* is the number of a container's start; each run has its own cgroup.
+`reporter.py` calls `NodeSampler`. A container's `run` is a counter that rises each time the container starts.
+Each run has its own cgroup.
 
 Source: the kernel's Documentation/admin-guide/{cgroup-v1,cgroup-v2}.
 """

@@ -2,8 +2,8 @@
 
 It uses the cgroup freezer (`volumes/freezer.py`), through each container's *freezer file*: `freezer.state` in
 cgroup v1, or `cgroup.freeze` in v2. A container without a usable freezer gets SIGSTOP instead, which its
-programs can notice. Its processes are then found by their *tag*, a number that identifies the container, and
-that they all inherit in an unused resource limit (`process_tags`).
+programs can notice. Its processes are then found by their *tag*, a number that identifies the container. The
+tag is stored in the resource limit RLIMIT_LOCKS, which Linux ignores but passes on to child processes.
 
 The *copier*, the process that copies the volume, calls `paused`, which runs this module as a separate helper
 process. So the containers are resumed even if the copier dies or hangs on the network. The helper prints a

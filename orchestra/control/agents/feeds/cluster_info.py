@@ -25,8 +25,8 @@ class WelcomeSender:
     Args:
         master: this master's name.
         masters: returns the API addresses of all masters.
-        lease_ms: the duration of a node's lease. That is how long a node that cannot reach a master may
-            keep running the pods that must never run on two nodes at once.
+        lease_ms: the duration of a node's lease, which heartbeats renew. When it expires, the agent stops the
+            pods that must not run at the same time as their replacements, such as those of a StatefulSet.
         nodes: returns the number of nodes in the cluster.
         large_nodes: the number of nodes above which the cluster is large.
         liveness: the connection states of all nodes, from which controllers tell that a node is down.
@@ -82,9 +82,9 @@ class WelcomeSender:
     def first_welcome(self, session: AgentSession, *, takes_receipt: bool) -> agent.MasterMessage:
         """Returns the Welcome that accepts an agent.
 
-        An agent that reconnects may send a *receipt*: a digest of its pods' resource versions, which a leader
-        has given it earlier (see `receipts.py`). `takes_receipt` tells the agent that those pods are
-        unchanged, so it need not report them.
+        A reconnecting agent may send a *receipt*, a digest of its pods' resource versions (`receipts.py`).
+        `takes_receipt` means that the digest matches the leader's versions of these pods. The agent then need
+        not report their statuses again.
         """
         message = self._welcome(session, tuple(self._masters()), self._pace_for(session))
         welcome = message.welcome

@@ -9,9 +9,9 @@ needs; this module drives the feeds for those. Services, EndpointSlices and the 
 agent. `Rounds` collects their changes, and sends them to all agents in batches, called *rounds*, at a limited
 rate.
 
-Before a pod is sent, `for_agent` replaces its projected ServiceAccount token volume by
-automountServiceAccountToken, because the agent can provide the same files more cheaply. `pod_for_node`
-converts the times in the pod's status to the node's clock.
+`for_agent` removes the projected volume with the ServiceAccount token from the copy of a pod that is sent,
+and sets automountServiceAccountToken instead. The agent then writes the volume's files itself, which is
+cheaper. `pod_for_node` converts the times in the pod's status to the node's clock.
 
 `ObjectFeed` also starts the *drain* of each terminating pod: the wait until no node routes new connections to
 the pod, after which its agent may stop it (see `drains.py`). A drain also ends at a deadline. A *stand-in* is
@@ -109,7 +109,8 @@ class ObjectFeed:
             self.pods.subscribe(self._pod_changed),
             *self.policies.subscribe(),
         ]
-        # This tells `Rounds` that it gets all changes from now on, but may have missed earlier removals.
+        # The replay omits objects that were deleted before now. `Rounds` must know that, because it sends a
+        # reconnecting agent only the changes that the agent has missed, including deletions.
         self._rounds.record_subscription()
 
     def start_leading(self) -> None:
@@ -152,8 +153,8 @@ class ObjectFeed:
         pods = self.pods.by_index(BY_NODE, node)
         session = self._sessions.get(node)
         if session is not None and self._rounds.table.unsealed_count:
-            # `unsealed_count` changes are not in a round yet. `expect_pods` makes the outbox send those to
-            # the Services of these namespaces before the pods.
+            # Some changes still wait for the next round. A pod gets environment variables for the Services of
+            # its namespace, so make the outbox send the waiting changes of those Services before the pods.
             session.outbox.expect_pods(pod.metadata.namespace for pod in pods)
         for stored_pod in pods:
             # This is None for a new pod that is still held back until its NetworkPolicies have been sent.
@@ -250,14 +251,13 @@ class ObjectFeed:
     ) -> None:
         service = next(iter(service_of(latest(old, new))), "")
         stand_ins = set() if ready_uids(new) else self._stand_ins(service)
-        # `drains` counts the changes of EndpointSlices. The count is sent with an update, and an agent sends
-        # it back once it has applied the update. So this change must be counted before _send_to_all().
-        # `drained` has the finished drains.
+        # This increments a counter of EndpointSlice changes, and returns the drains that have finished. It
+        # must precede _send_to_all(), because an agent acknowledges an update by that counter's value.
         drained = self._drain_notifier.drains.slice_changed(old, new, service, stand_ins)
         self._send_to_all(old, new)
         if new is not None and WAKES in new.metadata.annotations:
-            # The Service can scale to zero, so agents may be holding connections until it has an endpoint.
-            # Send the change at a higher rate than usual.
+            # The annotation marks a Service that can scale to zero, so clients' connections may be waiting
+            # for this endpoint. Rounds slow down while many pods are being created; suspend that slowdown.
             self._rounds.expedite()
         self._drain_notifier.notify(drained)
 

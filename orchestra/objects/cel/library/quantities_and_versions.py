@@ -70,7 +70,8 @@ def _parse_quantity(text: str) -> QuantityValue:
     # Truncate first, because the parser caches its input. An overlong string is still refused.
     nanos = quantity.parse_quantity(text[: quantity.LENGTH_MAX + 1]).nanos
     number = text[: len(text) - len(text.lstrip("+-.0123456789"))]
-    # The value of one unit of the last digit: `1.25k` becomes `0.01k`.
+    # `step` is the precision of the notation: `0.01k` for `1.25k`, and `0.1` for `1.0`. A quantity counts as
+    # an integer only if its step is an integer.
     step = quantity.parse_quantity(re.sub(r"[0-9]", "0", number.rstrip("."))[:-1] + "1" + text[len(number) :])
     is_binary_fraction = text.endswith("i") and "." in number
     return QuantityValue(nanos, step.nanos % NANO == 0 and not is_binary_fraction)

@@ -13,9 +13,9 @@ Raft's own messages to `orchestra.store.raft.encoding`. The member ids of the se
 - `LeaderRequest` and `LeaderResponse` carry what only the leader can answer, such as a lease renewal.
 - `LatencyProbe` and `LatencyEcho` measure round-trip times, to find the member that is best placed to lead.
   `sent_us` is when the probe was sent, in microseconds of the probing member's monotonic clock.
-  `latency_us` is the round-trip time within which enough voters answer the message's sender to form a
-  majority with it, or 0 if unknown. `slow_write_ms` is the duration of the sender's slowest recent write of
-  the log if its disk is slow, and otherwise 0.
+  `latency_us` is how long the message's sender needs to hear back from a majority, or 0 if unknown. With
+  three voters, that is its round-trip time to the nearer of the other two. `slow_write_ms` is the duration of
+  the sender's slowest recent write of the log if its disk is slow, and otherwise 0.
 - `Busy` says that the sender is alive, but too overloaded to send heartbeats.
 """
 
