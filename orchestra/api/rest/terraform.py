@@ -65,8 +65,8 @@ def without_hidden_annotations(user_agent: str, kind: Kind, encoded: bytes) -> b
     from orchestra.objects.ownership.hidden_annotations import hidden_from
 
     obj: ApiObject = kind.message.FromString(encoded)
-    # `hidden_from` returns those of `keys` that the object has, except the ones that the provider has written
-    # or that a server-side apply owns. Those stay visible.
+    # `hidden_from` returns the `keys` that the object has, except those that a user has set on purpose:
+    # according to metadata.managedFields, through Terraform or through any client's server-side apply.
     for key in hidden_from(_FIELD_MANAGER, keys, obj):
         del obj.metadata.annotations[key]
     filtered: bytes = obj.SerializeToString()

@@ -113,7 +113,6 @@ async def _find_pods(session: Session) -> tuple[list[core.Pod], list[str]]:
         # These are the pods that a workload or a Service selects, the ready ones first.
         pods = await selected_pods(session.client, obj)
     if not pods:
-        # The error's message has a hint if the workload is scaled to zero.
         raise await no_pods_error(session.client, obj, words[0])
     if len(pods) > 1 and not options.all_pods:
         session.warn(f"Found {len(pods)} pods, using pod/{pods[0].metadata.name}")
@@ -249,7 +248,6 @@ COMMANDS = (
             ),
             Flag("prefix", "Print the pod and the container before each line.", type="bool"),
             Flag("previous", "Print the log of the container's previous run.", "p", type="bool"),
-            # This is the flag -l, or --selector.
             SELECTOR,
             Flag("since", "Only lines newer than a duration (5s, 2m, 3h).", type="duration"),
             Flag("since-time", "Only lines newer than a time (RFC 3339)."),

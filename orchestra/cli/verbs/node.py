@@ -45,7 +45,7 @@ async def _select_nodes(session: Session) -> Sequence[core.Node]:
             raise UsageError("--all cannot be used with names or --selector")
         nodes = list((await session.client.list(NODE, "")).items)
     else:
-        # This fetches the nodes that the arguments or --selector name. Its error message names "node reboot".
+        # This fetches the nodes that the arguments or --selector name. "node reboot" is for error messages.
         found = await find_nodes(session, "node reboot")
         found.raise_failures()
         nodes = list(found.objects)

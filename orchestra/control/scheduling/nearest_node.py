@@ -27,8 +27,8 @@ DELAY_SECONDS: Final = 2.0
 BACKLOG_MAX: Final = 1000
 # At most this many pods get their event after each delay.
 BATCH: Final = 50
-# The reporter sleeps each time that it has examined this many nodes. So it uses about a tenth of its
-# process's time as it works.
+# The reporter sleeps for _PAUSE_SECONDS each time that it has examined this many nodes. That leaves about 90%
+# of the event loop's time to other tasks, such as scheduling.
 _NODES_PER_SLICE: Final = 50
 _PAUSE_SECONDS: Final = 0.02
 
@@ -87,7 +87,8 @@ class NearestNodeReporter:
         cycle = self._cycle()
         # The event's readers may be allowed to see only this pod. With `name_of=None`, the reasons name no
         # other pod, and no value of a node's label.
-        # An empty `space` means that no node is known to lack disk space for the pod's claims.
+        # `space` maps nodes to the needed and the free bytes of disk space for the pod's volumes. It is empty
+        # here, so a lack of disk space is reported without these numbers.
         examiner = NodeExaminer(cycle, shape, name_of=None, space={})
         # (distance from fitting, node name, rejection reasons)
         best: tuple[float, str, list[RejectionReason]] | None = None

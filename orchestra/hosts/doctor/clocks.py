@@ -22,7 +22,7 @@ from orchestra.objects.printers.ages import human_duration
 # only timestamp logs.
 _MASTER_SKEW_SECONDS_MAX: Final = 2
 _OTHER_SKEW_SECONDS_MAX: Final = 30
-# A difference of a day is more than a hardware clock in the wrong time zone can explain.
+# How far a clock may lag behind the machine's own files. A wrong time zone can explain up to this much.
 _DAY_SECONDS: Final = 86_400
 _SET_NTP: Final = "timedatectl set-ntp true"
 
@@ -40,8 +40,8 @@ def own_clock_findings(facts: MachineFacts, is_master: bool) -> Iterator[Finding
 def median_offset(offsets: Sequence[ClockOffset]) -> ClockOffset:
     """Returns the range in which the median of the hosts' clock offsets lies.
 
-    The local clock, whose offset is zero, breaks the tie for an even number of hosts. It is also the
-    reference if there is only one host.
+    For an even number of hosts, the local clock (offset zero) is added, so that there is a middle value. For
+    a single host, the result is the local clock, so that the host is not compared with itself.
     """
     if len(offsets) == 1:
         return ClockOffset()

@@ -2,8 +2,8 @@
 
 `orchestra service install ROLE` writes one of them, where the role is "master" (the control plane server) or
 "agent" (the node daemon, like the kubelet). Without systemd, `orchestra service supervise` runs the role's
-process as its child, and restarts it when it exits or hangs. OpenRC runs that command directly, and cron
-through `orchestra service start`.
+process as its child, and restarts it when it exits or hangs. The OpenRC script runs that supervisor. The cron
+file runs `orchestra service start` at boot, which starts the supervisor.
 
 In this module, `program` is the absolute path of the `orchestra` executable that the service runs. A `layout`
 has the service's `role`, its `name` (such as orchestra-agent), and the path of the YAML file with its flags
@@ -22,7 +22,8 @@ from orchestra.hosts.services.layout import (
     ServiceLayout,
 )
 
-# The lines that only an agent's systemd unit has, in its sections [Unit] and [Service].
+# The lines that only an agent's systemd unit has, in its sections [Unit] and [Service]. `Delegate=no` means
+# that the agent creates no cgroups below the unit's own.
 _AGENT_UNIT_LINES = """\
 # Units stop in reverse order, so pods terminate while their master, network and disks are still available.
 After=orchestra-master.service remote-fs.target

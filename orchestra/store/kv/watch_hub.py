@@ -116,8 +116,8 @@ class HistoryWatch:
 
     async def __anext__(self) -> WatchBatch:
         if self._behind:
-            # Catching up on a long history must not starve other tasks. All long API responses share a time
-            # budget in each iteration of the event loop, and `yield_if_due` waits if that is spent.
+            # Catching up on a long history must not starve other tasks. `yield_if_due` waits for a later
+            # event loop iteration if this one has already spent too much time on large API responses.
             await asyncio.sleep(0)
             await yield_if_due(for_response=True)
         while True:
@@ -156,8 +156,9 @@ class HistoryWatch:
     def _future_bookmark(self) -> WatchBatch | None:
         """Returns the bookmark that was requested of a watch that starts at a future revision, if any.
 
-        Its revision is never before the watch's position. A reader that resumes here may already have read
-        up to that position from another Raft member, which is ahead of this one.
+        Such a start occurs when a client resumes its watch here after reading from a Raft member that is
+        ahead of this one. The bookmark's revision is at least `start - 1`, so that the client never sees its
+        revision go backwards.
         """
         if not self._progress_requested:
             return None

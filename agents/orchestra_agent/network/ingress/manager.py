@@ -6,8 +6,8 @@ certificates. `loader.py` creates the `IngressManager` with the first piece. On 
 is not root, the pod network is in a separate network namespace. On such a node a second HAProxy, the relay,
 listens on the machine's ports and forwards connections to the proxy (see `relay.py`).
 
-A proxy that an earlier agent has started may have a newer configuration than that agent stored on disk. So it
-is left unchanged until a master has sent the current routes and Services.
+The proxy keeps running when the agent restarts, and its configuration may be newer than the routes that the
+agent then loads from disk. So it is left unchanged until a master has sent the current routes and Services.
 """
 
 import asyncio
@@ -116,8 +116,8 @@ class IngressManager:
         # The uid of a pod for which `prepare` has failed. Its next attempt is delayed.
         self._failed_prepare_uid = ""
         self._program_found_at = self._now()
-        # When a pod last began to start. While a pod is down, the pause between checks is a tenth of the time
-        # since then.
+        # When the proxy's or the relay's pod last began to start. After an unfinished reconciliation,
+        # `run` pauses for a tenth of the time since then, within the limits _FAST_TICK_S and _TICK_S.
         self._starting_since = self._now()
         self._lock = asyncio.Lock()
         self._wake = asyncio.Event()
@@ -136,9 +136,11 @@ class IngressManager:
             self._save_routes(self.pieces.dump if self.pieces else None)
             self._changed()
         if self.pieces.is_listing:
-            # The full list of routes is still incomplete. A new leader may complete it long after it has sent
-            # all other objects, such as the Services, which sets `is_synced`. In between, a batch that
-            # changes endpoints is acknowledged as usual: only after the proxy has applied the change.
+            # Each time the agent connects, the master first sends all objects, and some routes are still
+            # missing from that list. `is_synced` means that everything else, such as the Services, has
+            # arrived. A newly elected leader may need much longer to compute the routes. Meanwhile endpoints
+            # can change, so batches must already wait for the proxy, unless it is still left unchanged after
+            # a restart of the agent.
             return (
                 self._progress.task_until_applied(pending)
                 if self.pieces.is_synced and self._is_current
@@ -190,6 +192,7 @@ class IngressManager:
             self._send_report(routes.ProxyReport(problem=str(error)))
             return True
         except (ProxyError, OSError) as error:
+            # This makes `run` pause for at least a tenth of _TICK_S before it retries.
             self._starting_since = min(self._starting_since, self._now() - _TICK_S)
             if self._record_failure(f"HAProxy does not take changes: {error}"):
                 # The HAProxy binary in a pod's manifest may have been removed. Look for it again, and replace
@@ -231,7 +234,9 @@ class IngressManager:
         return True
 
     async def _apply(self, pod: ProxyPod, desired: DesiredConfig) -> None:
-        # The holder keeps requests for Services that are scaled to zero, until HAProxy has their endpoints.
+        # For a Service that is scaled to zero, HAProxy forwards requests to the sockets of `holder`, a server
+        # in this process. They wait there until HAProxy has endpoints for the Service and `release` is
+        # called.
         holder = self._sleeping.holder if self._sleeping is not None and pod is self._proxy else None
         if holder is not None:
             await holder.listen(desired)
@@ -366,8 +371,7 @@ class IngressManager:
     def _add_scale_to_zero(self) -> None:
         """Extends the desired configuration to hold the requests for Services that are scaled to zero."""
         catalog = self._network.catalog
-        # `is_on` is false until the node first needs the waker, which wakes workloads that are scaled to
-        # zero.
+        # `is_on` is false until the node has seen a Service that can scale to zero.
         ports = (
             scale_to_zero_backends(catalog, self.pieces.backends, self._node_facts.domain)
             if self._scale_to_zero.is_on
@@ -376,6 +380,7 @@ class IngressManager:
         if ports and self._sleeping is None:
             from orchestra_agent.network.ingress.sleeping import SleepingRoutes
 
+            # The waker asks the leader to scale a workload up from zero.
             waker = self._scale_to_zero.waker
             folder = self._proxy.folder
             self._sleeping = SleepingRoutes(waker, catalog, folder, self._counters, self._changed)

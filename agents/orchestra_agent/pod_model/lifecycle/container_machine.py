@@ -4,7 +4,7 @@
 containers of a pod start and stop. Nothing here does I/O: transitions change the `ContainerState` and append
 instructions, which the pod's worker (the task that runs the pod) carries out. The table at the end of the
 file lists all transitions. The class `Event` is their input; `RecordEvent` records a Kubernetes Event.
-`ReportStatus` sends the pod's status to the control plane. In the event for the end of a hook, `message` is
+`ReportStatus` sends the pod's status to the control plane. In `PostStartDone` and `PreStopDone`, `message` is
 the hook's error, or "" if it has succeeded.
 
 A run is one start of a container; each restart is a new run with the next number. The `plan` of a container
@@ -205,7 +205,7 @@ class ContainerMachine:
         if event.reason == PULL_ABANDONED:
             container.pull_backoff_ns = 0
             # The pull was given up because the container's image has changed or the pod is ending, so there
-            # is no reason to back off.
+            # is no reason to back off. A wait of 1 ns means that any retry begins at once.
             self._retry_blocked_start(container, "ContainerCreating", "", wait_ns=1, now=now)
             return
         if event.reason in _PULL_EVENT_REASONS:
@@ -395,7 +395,8 @@ class ContainerMachine:
     def keeps_readiness(self, container: ContainerState) -> bool:
         """Whether a stopping container stays ready until it exits or fails its readiness probe.
 
-        As with the kubelet, it does in a deleted pod, so that a Service without other pods can still use it.
+        This is the case while its pod is being deleted, as with the kubelet. A Service that has no other
+        ready pods can then still send connections to the terminating pod.
         """
         pod = self._pod
         # `failure` is set if the pod as a whole has failed, as by its deadline or an eviction.

@@ -77,14 +77,15 @@ async def _connect_to_pod(worker: "PodWorker", port_request: streams.PortRequest
     network = worker.network
     port = port_request.port
     address = network.addresses[0]
-    # `network.ports` has the declared ports of each container. In each, `host_port` is the port on which the
-    # container really listens, whether or not the pod has a hostPort. `host` is the IP address on which it
+    # `network.ports` has the declared ports of each container. Despite its name, `host_port` is not the
+    # manifest's hostPort, but the port on which the container listens. `host` is the IP address on which it
     # listens, or "" if it has no particular one.
     declared = [p for ports in network.ports.values() for p in ports if p.container_port == port]
     addresses = [(declared[0].host or address, declared[0].host_port)] if declared else [(address, port)]
     # `proxy` is set if the connection is for one of the API's proxy subresources.
     if not port_request.HasField("proxy"):
-        # Only port-forward also tries the loopback. The permission to use the proxy does not extend to it.
+        # Only port-forward may reach a server that listens on 127.0.0.1 alone. The proxy subresources have
+        # their own RBAC permissions, which must not give access to such a server.
         addresses.append(("127.0.0.1", addresses[0][1]))
     why = ""
     for target in addresses:

@@ -78,7 +78,7 @@ class CronJobsReconciler:
         self._report_unexpected(cron, owned)
         plan = cron_jobs.plan(cron, owned, self._clock.wall_ns() // NS_PER_SECOND)
         # The timer is set before the writes, so that the next Job starts on time even if these writes fail.
-        # It fires at least once a minute, because the wall clock may be adjusted.
+        # `requeue_at_unix_time` caps the wait at one minute, in case the wall clock is adjusted meanwhile.
         wait_ns = requeue_at_unix_time(plan.next_time, self._clock.wall_ns()).requeue_after_ns
         if wait_ns is not None:
             self.queue.add_after(key, wait_ns / NS_PER_SECOND)

@@ -1,17 +1,18 @@
 """Installs, switches and removes releases of Orchestra on a host, with shell scripts that run over SSH.
 
 The caller is `orchestra fleet`, the command that sets up a cluster on a list of hosts. All functions raise
-OrchestraError. HAProxy is the proxy with which a node serves Ingresses. A `BundlePart` is the .tar.gz archive
-of a release or of a part, with the name of its folder. A host has this layout in /opt/orchestra (ROOT):
+OrchestraError. HAProxy is the proxy with which a node serves Ingresses. A `BundlePart` is a .tar.gz archive
+that is unpacked into one of the folders NAME below. A host has this layout in /opt/orchestra (ROOT):
 
     releases/NAME       a "release": one build of Orchestra's own code, as a virtual environment
     parts/NAME          a "part" that releases share: a set of libraries, a Python, or an HAProxy
     current, previous   links to the release in use, and to the one before it
     haproxy             a link to the part with the newest HAProxy, if the host has no suitable one of its own
 
-A release is written without the venv module, which a host may lack. Its `orchestra` script names the
-release's own Python by its full path. So a process and its children keep importing from the release that they
-started from, even after `current` has changed, and need no environment variable that pods could inherit.
+The scripts create a release's virtual environment themselves, because a host may lack Python's venv module.
+The `#!` line of a release's `bin/orchestra` names releases/NAME/bin/python, not a path through `current`. So
+a process and its children keep importing from the release that they started from, even after an upgrade.
+This needs no environment variable such as PYTHONPATH, which could leak into the pods that the process starts.
 """
 
 from pathlib import Path

@@ -63,7 +63,8 @@ def stage(node: NodeRootfs, first_id: int = 0) -> None:
         # Creating devices is not allowed in a user namespace. Instead, this bind-mounts the node's standard
         # devices into the `dev` below the directory that it is given.
         devices.bind_devices(os.path.dirname(dev))
-    # `masked` lists /proc/kcore if the kernel has it. Otherwise this link would dangle.
+    # The new /dev has a symlink `core` to /proc/kcore, which would dangle on a kernel without that file.
+    # `node.masked` lists the sensitive paths that exist on this node.
     if "/proc/kcore" not in node.masked:
         os.unlink(f"{dev}/core")
     try:
@@ -95,7 +96,8 @@ def mount_all(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> list[M
     shm = _mount_dev(node, pod, security)
     deferred = _mount_etc_files(node, pod, volumes, security["read_only"])
     if "/dev" in volumes and "/dev/shm" not in volumes:
-        # The argument `volume` is a directory. The source of the mount must be that directory or inside it.
+        # A volume at /dev will cover the /dev/shm that was just mounted, so mount it again with the volumes.
+        # `volume` names the directory on the node that the mount's source must not lead out of.
         deferred.append(MountSpec(shm, "/dev/shm", read_only=False, volume=shm))
     return deferred
 
@@ -124,8 +126,8 @@ def _mount_sys(node: NodeRootfs, security: SecuritySettings) -> None:
         # read-only for privileged containers too.
         mount("sysfs", f"{root}/sys", "sysfs", MS_NOSUID_NODEV_NOEXEC)
     except PermissionError:
-        # `confined` says that the pod's Kubernetes namespace enforces a Pod Security level, under which the
-        # node's files are hidden. So the container must not get the node's /sys.
+        # `confined` is set if the pod's Kubernetes namespace enforces the Pod Security level baseline or
+        # restricted. Such a pod must not get the bind mount of the node's /sys below.
         if security["confined"]:
             raise
         # A user namespace may mount sysfs only for its own network namespaces.
@@ -152,7 +154,8 @@ def _mount_etc_files(
     root = node.mount_point
     deferred = []
     is_plain = "/etc" not in volumes and _has_type(stat.S_IFDIR, f"{root}/etc")
-    # `path` is in the container, and `source` is on the node. ETC_FILES are hosts, hostname and resolv.conf.
+    # These are the pod's files for containers that run an image. `path` is in the container, and `source` is
+    # on the node. ETC_FILES are hosts, hostname and resolv.conf.
     for path, source in pod.files_of_images().items():
         if path in volumes:
             continue

@@ -48,7 +48,10 @@ def revision_for_template(
 
 
 def _has_template(revision: apps.ControllerRevision, wanted: core.PodTemplateSpec) -> bool:
-    """Whether a revision holds this template, even as different JSON or with an older release's defaults."""
+    """Whether a revision's template results in the same pods as `wanted`.
+
+    Their JSON may still differ, for example if an older Orchestra release stored it with fewer defaults set.
+    """
     template = template_in(revision)
     return template is not None and same_template(template, wanted)
 

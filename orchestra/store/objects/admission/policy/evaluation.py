@@ -1,10 +1,10 @@
 """Evaluates the ValidatingAdmissionPolicies that match a request, and applies their bindings' actions.
 
-`reviewer.py` creates a `PolicyReview` for each request. A "form" (a `Resource`) is one API group and version
-in which a kind is served, and `form.stored` is the kind in which its objects are stored. `Attributes`
-describes the request, as in Kubernetes' admission. Its `kinds` are the kinds that the server knows, and its
-`annotate` adds an annotation to the request's audit event. A `BoundPolicy` is a policy with its bindings, and
-it `ignores_errors` if its failurePolicy is Ignore.
+`reviewer.py` creates a `PolicyReview` for each request. A "form" (a `Resource`) is a kind in one API version,
+such as HorizontalPodAutoscaler in autoscaling/v1. `form.stored` is the kind as it is kept in storage.
+`Attributes` describes the request, as in Kubernetes' admission. Its `kinds` are the kinds that the server
+knows, and its `annotate` adds an annotation to the request's audit event. A `BoundPolicy` is a policy with
+its bindings, and it `ignores_errors` if its failurePolicy is Ignore.
 
 Source: k8s.io/apiserver/pkg/admission/plugin/policy.
 """
@@ -37,9 +37,10 @@ _ERRORS: Final[Mapping[str, type[ApiError]]] = {"Forbidden": Forbidden, "Request
 _FAILURES_KEY: Final = "validation.policy.admission.k8s.io/validation_failure"
 # A write reports no more failures than this as warnings, and as many to the audit log.
 _REPORTED_MAX: Final = 64
-# `Attributes.lookup` reads an object from a cache, and adds a precondition to the write's transaction: that
-# the object is still unchanged. A transaction's size is limited, so once a write has this many preconditions,
-# further parameter objects are read from the store instead. `Attributes.lookup_request` is that write.
+# A parameter object is normally read from a cache, with `Attributes.lookup`. The cache may be stale, so each
+# lookup adds an entry to `lookup_request.preconditions`: the request under review commits only if that object
+# is unchanged. A transaction's size is limited, so beyond this many entries, `_parameter_by_name` reads from
+# the store instead, which adds none.
 _PRECONDITIONS_MAX: Final = 32
 
 
@@ -64,7 +65,7 @@ class PolicyReview:
         self._audited: list[Json] = []
 
     async def apply(self, policy: BoundPolicy, form: Resource) -> None:
-        """Evaluates a policy that matches the request in a form. Raises: ApiError."""
+        """Evaluates a policy whose rules match the request as the API version `form`. Raises: ApiError."""
         attributes = self._attributes
         param_kind = policy.spec.paramKind
         if param_kind.kind and attributes.kinds.named(param_kind.apiVersion, param_kind.kind) is None:
