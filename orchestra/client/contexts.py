@@ -23,9 +23,9 @@ from orchestra.base.system.portability import open_to_read
 # base64.
 PEM_KEYS = ("certificate-authority-data", "client-certificate-data", "client-key-data")
 _CONFIG_BYTES_MAX = 1 << 20
-# A scalar that YAML certainly reads as a string, unless it is one of _YAML_KEYWORDS. It begins with a letter;
-# or it begins with a digit and has a letter that occurs in no number; or it begins with an IPv4 address and a
-# port.
+# An unquoted value that YAML reads as a string, unless it is one of _YAML_KEYWORDS. It begins with a letter;
+# or with a digit, and has a letter that YAML never uses in a number (unlike the x in 0x1f); or with an IPv4
+# address and a port.
 _WORD = r"(?:[A-Za-z]|[0-9][\w.]*?[g-np-su-wyz]|[0-9]+(?:\.[0-9]+){3}:[0-9])(?:[\w+/=.,@:-]*[\w+/=])?"
 # `KEY:` or `KEY: VALUE`, indented by up to two levels. The groups are the indentation, the key and the value.
 _PLAIN_LINE = rf"(?a)((?:  ){{0,2}})({_WORD}):(?: ({_WORD}))?"

@@ -3,8 +3,8 @@
 A session is an agent's long-lived `Agents.Session` stream, which only the leader can serve. A follower (any
 other master) relays it in two cases, between which `agent_service.py` chooses:
 
-- The session is *held*: in a large cluster, agents spread their connections over all masters, and a follower
-  keeps the agent's connection to spare the leader its TLS and pings.
+- The agent asks for it, which it does in a large cluster. Such a session is called *held*. The agents' TLS
+  connections and keepalive pings are then spread over all masters, instead of all loading the leader.
 - The agent cannot reach the leader directly.
 
 The leader must be able to distinguish the loss of the node from the loss of the relaying master. So when the

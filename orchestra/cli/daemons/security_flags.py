@@ -93,8 +93,9 @@ def apply_join_string(options: Any, given_flags: set[str]) -> JoinString | None:
     from_join_flag = ",".join(options.join)
     # JOIN_VARIABLE is the environment variable ORCHESTRA_JOIN, which keeps the token out of the process list.
     from_variable = "" if options.initial_cluster else os.environ.get(JOIN_VARIABLE, "")
-    # --join may hold addresses instead, and --token a secret, but the variable only a join string. So that is
-    # parsed even if it does not look like one: ignoring a damaged one would start a new cluster.
+    # Take the first value that looks like a join string: --join may hold addresses instead, and --token a
+    # secret. If none does, parse the variable anyway, because ignoring a typo in it would start a new
+    # cluster.
     text = next(filter(is_join_string, (from_join_flag, options.token, from_variable)), from_variable)
     if not text:
         return None
@@ -142,8 +143,8 @@ def with_security(settings: MasterSettings, options: Any, join: JoinString | Non
         raise UsageError(
             f"--token needs at least {_SECRET_CHARS_MIN} characters: make one with `openssl rand -hex 16`"
         )
-    # Imported here, because `certificates` imports all of `cryptography.x509`. `master.py` must first get the
-    # chance to import that library without compiling its slow regular expressions.
+    # Not imported at the top, because it imports `cryptography.x509`. That would happen before `master.py`
+    # calls `import_x509`, which loads the same package in a faster way.
     from orchestra.security.pki.certificates import alternative_name
 
     for name in options.tls_san:
@@ -165,7 +166,7 @@ def with_security(settings: MasterSettings, options: Any, join: JoinString | Non
     def file_path(flag_value: str, default_name: str) -> Path | None:
         if flag_value:
             return Path(flag_value)
-        # With an external etcd, there is no such file by default. Without a key file, etcd holds the keys.
+        # With an external etcd the default is None: no audit log is written, and the keys are kept in etcd.
         return None if settings.etcd else settings.data_dir / default_name
 
     return replace(

@@ -94,8 +94,8 @@ async def list_all(session: Session, kinds: Sequence[Kind], namespace: str) -> F
                 )
             ).items
         except (NotFound, Forbidden) as error:
-            # The argument `all` skips kinds that an older server lacks, and kinds that RBAC roles written for
-            # Orchestra 0.4.0 do not allow: autoscalers and custom resources.
+            # The argument `all` skips a kind that an older server lacks. It also skips autoscalers and custom
+            # resources if listing them is forbidden, so that RBAC roles from Orchestra 0.4.0 keep working.
             may_be_unavailable = (
                 isinstance(error, NotFound) or kind is HORIZONTAL_POD_AUTOSCALER or not kind.is_built_in
             )

@@ -58,13 +58,12 @@ async def with_logs(session: Session, explanation: pb.Explanation) -> Diagnosis:
 
 
 async def _log_of(session: Session, step: pb.Step) -> Log:
-    """Reads the log that a step points to: of the container's previous run, or else of its current one."""
-    # `step.log` is "previous", "current", or "" if no log is relevant.
+    """Reads the log that `step.log` names: the container's "previous" or "current" one, or none for ""."""
     if not step.log:
         return Log()
     problem = ""
-    # Try the other run too: the container may have restarted since the leader looked, or its first run may
-    # have just ended.
+    # If that log cannot be read, try the other one: the container may have ended or restarted since the
+    # leader made the explanation.
     for previous in (step.log == "previous", step.log != "previous"):
         stream = session.client.logs(
             step.ref.namespace,

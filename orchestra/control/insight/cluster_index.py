@@ -113,8 +113,8 @@ class EntryList:
         """Evaluates the entries that have changed so far."""
         changed, self.changed = self.changed, set()
         for name in changed:
-            # Lets other tasks run if this work has used up its time in this iteration of the event loop. With
-            # `for_response`, it shares that time with the building of long API responses.
+            # Lets other tasks run when the time slice is used up. `for_response` selects the time slice for
+            # API responses, so that the dashboard does not wait behind the controllers.
             await yield_if_due(for_response=True)
             if (entry := self.by_name.get(name)) is None:
                 continue
@@ -168,8 +168,8 @@ class ClusterIndex:
         self.pod_counts: dict[str, Counter[int]] = {}
         # Set at each change, and cleared by `refresh`.
         self.changed = asyncio.Event()
-        # Increases with each change of a Node or a PersistentVolume, so that the publisher knows when to look
-        # for their problems again.
+        # Increases with each change of a Node or a PersistentVolume. The publisher then recomputes the part
+        # of the overview that depends on all nodes and volumes, such as the cluster's total capacity.
         self.machines_version = 0
         self._rows: dict[Key, PodRow] = {}
         # A heap of (wall time in ns, pod) for the pods whose health changes with time. Items may be stale.
@@ -212,7 +212,7 @@ class ClusterIndex:
         old: Any,
         new: Any,
     ) -> None:
-        """Calls a handler with the newest known version of the object, and then its old and new versions."""
+        """Calls `handler(obj, old, new)`, where `obj` is `new`, or `old` if the object was deleted."""
         handler(old if new is None else new, old, new)
         self.changed.set()
 
@@ -238,7 +238,8 @@ class ClusterIndex:
         key = pod.metadata.namespace, pod.metadata.name
         before = self._rows.get(key)
         row = None if new is None else self._row_of(new)
-        # Without a workload's template, the labels of a pod decide which Services lead to its application.
+        # An application's Services are found by matching their selectors against its pod template's labels.
+        # If it is not a built-in workload, the labels of one of its pods are used instead.
         uses_pod_labels = row is not None and row.application.workload is None
         if uses_pod_labels and old is not None and old.metadata.labels != pod.metadata.labels:
             self.invalidate_addresses(pod.metadata.namespace)

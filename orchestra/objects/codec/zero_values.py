@@ -4,11 +4,12 @@ All fields of our protobuf messages distinguish unset from zero. Go's structs do
 their other fields plain. Go clients send `workingDir: ""` and `resources: {}` even if the object lacked them,
 and to Kubernetes these mean the same as no value. So one object has many equivalent forms.
 
-`clear_zeros` gives the body of a REST request its shortest form. The store may hold any form, because our
-gRPC API keeps what it is sent. So `keep_form` gives an update the stored form of everything that it does not
-change, and later steps can compare with `==`. `same` compares messages regardless of their forms.
+`clear_zeros` removes such zero values from the body of a REST request. The store may hold any form, because
+our gRPC API keeps what it is sent. So if the stored object has `workingDir: ""` and an update omits that
+field, `keep_form` sets it in the update too, and a later `==` finds no change. `same` compares messages
+regardless of their forms.
 
-A `Schema` describes the fields of a message type, and its `direct` has the protobuf fields by number. A
+A `Schema` describes a message type, and `Schema.direct` maps its protobuf field numbers to `Field`s. A
 field's `Shape` is the kind of value that it has in JSON; RAW stands for arbitrary JSON. A field has a
 `schema` only if its value is a message that JSON shows field by field, unlike a time or a quantity. It is
 `required` if Kubernetes' OpenAPI schema says so. A list's `merge_key` is its patchMergeKey in Kubernetes.
@@ -161,7 +162,7 @@ def _fields_in(schema: Schema, one: Any, other: Any) -> list[Field]:
 
 
 def _is_comparable_by_value(field: Field, one: Any, other: Any) -> bool:
-    """Whether the field's values decide. If not, being set in only one message is itself a difference."""
+    """Returns False if unset and zero mean different things for the field, and only one message sets it."""
     return field.plain or field.shape in _TIMES or one.HasField(field.name) == other.HasField(field.name)
 
 

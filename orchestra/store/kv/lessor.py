@@ -2,10 +2,11 @@
 
 Only the leader runs a lessor. It sleeps until a lease runs out, and then proposes the expiry to the Raft log.
 
-A new leader restarts each lease with the remaining time in the lease's replicated record. A "checkpoint"
-updates that time, so that a restart or failover does not extend a long lease by much. Checkpoints that lower
-it are written only after an expiry and at an orderly stop, so that an idle store writes nothing. The next
-renewal writes a checkpoint that raises it to the full time to live again.
+Deadlines exist only in the leader's memory. A new leader starts each lease's countdown from the
+`remaining_seconds` in the lease's replicated record. A "checkpoint" is a log entry that sets this field, so
+that a restart or failover does not extend a long lease by much. To keep an idle store from writing, the
+leader checkpoints leases only when some lease has expired, and when it shuts down. Renewing a checkpointed
+lease writes another checkpoint, which resets the field to the full time to live.
 """
 
 import asyncio

@@ -132,7 +132,8 @@ class GuardedStore:
             with as_api_errors(), self._deadlines.start():
                 return await self.unguarded.range(request)
         except Unavailable as error:
-            # Every API request writes in one transaction, after its reads: nothing has been written yet.
+            # Mark the request as safe to retry. An API request does all its reads before its only write, so
+            # it has written nothing when a read fails.
             error.not_done = True
             raise
 

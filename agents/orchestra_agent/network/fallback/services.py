@@ -1,22 +1,24 @@
 """Serves each Service at a loopback address through the userspace proxy, where cluster IPs do not work.
 
 `loader.py` starts this on a node without a pod network, and on a node whose agent does not run as root. The
-pod network of such an agent is *hidden* in a separate network namespace (`netns.pod_network`). Its
-`internal_ranges` are the hidden pod CIDRs, and are empty if nothing is hidden. The module computes the
-proxy's routes, provides the names for pods' /etc/hosts, and records Events that tell users the addresses.
+module computes the proxy's routes, provides the names for pods' /etc/hosts, and records Events that tell
+users the addresses.
+
+An agent without root keeps its pod network in a separate network namespace, so that other programs on the
+machine cannot reach pod addresses. Such a pod network is called *hidden*. `netns.pod_network.internal_ranges`
+has its pod CIDRs, and is empty on all other nodes.
 
 A *place* (`ProxyPort`) is a (port, protocol, host) to listen at, and a *route* is a place with its endpoints.
 A Service's *plan* (`addresses.py`) lists the places that are advertised to clients, and those at which the
 proxy listens. If the proxy cannot use a Service's own port, as when another program has it, that port is
 *ceded*, and a substitute port is chosen. A Service's *assignment* is what is saved across restarts: its
 address, its number of ports, and its ceded and substitute ports. The agent's *block* is the range
-127.N.0.0/16 that it has reserved for Services. A *detour* replaces an unreachable pod address by the node
-port at the pod's node. Pods *sleep* while their workload is scaled to zero for being idle.
+127.N.0.0/16 that it has reserved for Services. Pods *sleep* while their idle workload is scaled to zero.
 
 While the proxy listens on a port at any loopback address, no pod on the host's network can bind that port at
-0.0.0.0. So before such a pod starts, its agent *asks for* the port, and the proxy stops listening on it. A
-plan's `waits_for_pod` is true while one of its ports is left free for a pod that has not bound it. That is a
-pod for which the port was asked, or one on this machine that is an endpoint of the Service at that port.
+0.0.0.0. So before such a pod starts, its agent *asks for* the port, and the proxy stops listening on it. The
+proxy also leaves a Service's port free if an endpoint on this machine has the same port number. In both
+cases, the plan's `waits_for_pod` is true while the port is left free and the pod has not bound it.
 
 The proxy's `catalog` is the node's copy of all Services and EndpointSlices. `set_router` gives the proxy the
 function that computes a Service's routes, `reroute` marks one Service as changed, and `sync` applies changes.
@@ -81,9 +83,9 @@ class LoopbackServices:
     """Supplies the proxy's routes on a node without a pod network, until `close`.
 
     `record` records an Event about a Service. `save` takes a function that encodes the state to persist, and
-    `stored` is that state from before the agent's restart. Without stored state, `seed` chooses the block of
-    loopback addresses; the seed differs between the agents of a machine. `idle` means that no container is
-    running, so that none relies on a port, and ports may be chosen again. Raises: OSError.
+    `stored` is that state from before the agent's restart. Without stored state, a hash of `seed` chooses the
+    block, so the agents of a machine pass different seeds. `idle` means that no container is running on the
+    node, so that the stored substitute ports can be discarded. Raises: OSError.
     """
 
     def __init__(
@@ -114,6 +116,8 @@ class LoopbackServices:
             assignments = {key: Assignment(each.low, each.port_count) for key, each in assignments.items()}
         self._block = LoopbackBlock(block_number)
         self._addresses = LoopbackAddresses(self._block.number, assignments)
+        # If the proxy cannot reach a pod of another node, it connects to the Service's node port at that
+        # node.
         self._detours = NodePortDetours()
         # This node's topology zone.
         self._zone = ""
@@ -186,8 +190,9 @@ class LoopbackServices:
             if service.spec.clusterIP == "None":
                 names = self._reachable_headless_names(key, headless_names(service, slices))
             places = node_ports(service) + (self._plans[key].listening if key in self._plans else [])
-            # While a Service is scaled to zero, the proxy holds its connections. These must survive when
-            # their port is freed for the new pod, so the route stays although the proxy does not listen.
+            # A client's connection to a Service that is scaled to zero waits in the proxy until a pod starts.
+            # The proxy may stop listening to free the port for that pod, but the route must stay, or the
+            # waiting connections would be lost.
             unserved = self._unserved_places(key) if self._catalog.scales_to_zero(key) else []
             why_awake = self._why_cannot_sleep(key, unserved)
             served = {place for place, _ in places}
@@ -235,13 +240,14 @@ class LoopbackServices:
     def _reachable_headless_names(self, key: ServiceKey, entries: list[HostsEntry]) -> list[HostsEntry]:
         """Returns the entries of a headless Service whose addresses programs on this machine can reach.
 
-        If the Service's only pod is in the hidden pod network, that pod's name gets the Service's loopback
-        address, where the proxy forwards to it. The Service's own name is then added by `names`.
+        If all entries have one address and that is in the hidden pod network, the pod's name maps to the
+        Service's loopback address instead. The Service's own name is then left out, because `names` adds it.
         """
         plan = self._plans.get(key)
         _, service_name = key
         if plan and len({each.address for each in entries}) == 1:
             return [each._replace(address=plan.host) for each in entries if each.name != service_name]
+        # `node_of` returns None unless the address is in a pod CIDR of another node that cannot be reached.
         direct = (each for each in entries if self._detours.node_of(each.address) is None)
         return [each for each in direct if not netns.pod_network.is_internal_address(each.address)]
 

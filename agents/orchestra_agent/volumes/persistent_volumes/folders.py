@@ -4,9 +4,9 @@ Each volume has a directory on the node, its *home*. Pods mount the subfolder `d
 hold snapshots, and copies of the volume from other nodes. A PersistentVolume gets the annotation
 `volumes.PROVIDED` once the node has reported the home's creation.
 
-`data_dir` is the agent's data directory. A home is in its subfolder `volumes.VOLUMES_FOLDER`, unless the
-volume's StorageClass names another folder. If `volumes.home_of` returns an absolute path, joining it to
-`data_dir` gives that path unchanged.
+By default, a home is in the subfolder `volumes.VOLUMES_FOLDER` of `data_dir`, the agent's data directory. The
+volume's StorageClass may name another folder by an absolute path, in which case `data_dir / home_of(volume)`
+ignores `data_dir`.
 """
 
 import asyncio
@@ -41,8 +41,8 @@ def existing_data(data_dir: Path, volume: storage.PersistentVolume) -> Path:
 class DiskFolders:
     """Implements `provisioner.VolumeFolders` on the node's real disks.
 
-    `are_mounted` is whether containers get their volumes by bind mounts. They then need no access to a
-    volume's home, so only the agent's user may enter it.
+    `are_mounted` is true if each volume's `data` folder is bind-mounted into its containers. Only the agent's
+    user may then enter a home. Otherwise containers reach `data` through the home, so all users may enter.
     """
 
     def __init__(self, data_dir: Path, *, are_mounted: bool) -> None:

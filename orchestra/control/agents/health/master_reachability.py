@@ -24,7 +24,10 @@ _ANSWER_SECONDS: Final = 3.5
 
 
 class MasterReachability:
-    """Reads the sessions' last heartbeats. Unless asked, an agent reports only an unreachable leader."""
+    """Reads from each session's last heartbeat which masters the agent has failed to reach.
+
+    Normally an agent notices only that it cannot reach the leader. `try_masters` makes it test all masters.
+    """
 
     def __init__(self, sessions: SessionTable, rng: random.Random) -> None:
         self._sessions = sessions

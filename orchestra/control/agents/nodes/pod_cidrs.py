@@ -5,9 +5,9 @@ and the cluster's is a "cluster range". The cluster ranges, one for each IP fami
 the ServiceCIDR named "kubernetes", separated by commas. `hub.AgentHub`, the server for the agents' sessions,
 calls `PodCidrAllocator.assign`.
 
-A range is taken for as long as a Node has it in its spec, so no range can leak. Each assignment also writes a
-store key that is named after the range, on the condition that this key is unchanged since the Nodes were
-read. So a delayed write cannot assign a range twice.
+A range is taken for as long as a Node has it in its spec, so no range can leak. Each range also has a key in
+the store, which prevents two concurrent writes from giving it to two Nodes. An assignment reads that key,
+checks that no Node has the range, and then writes the Node and the key only if the key is still unchanged.
 """
 
 import asyncio
@@ -113,6 +113,7 @@ class PodCidrAllocator:
         # other nodes reach these pods only through a tunnel.
         if register.labels.get(NETWORK_LABEL) not in (PODS, VXLAN):
             return ""
+        # Waits until the informer's cache has caught up with the store.
         await self._nodes.wait_revision(self._objects.store.revision)
         if register.name in self._ranges_by_node:
             return ""
@@ -188,7 +189,6 @@ class PodCidrAllocator:
             for informer in (self._nodes, self._cidrs):
                 await informer.wait_revision(self._objects.store.revision)
             self._release(held)
-            # The ServiceCIDR named "kubernetes".
             default = self._cidrs.get("", KUBERNETES)
             if default is None:
                 return "the masters have not settled the cluster's pod range yet"

@@ -1,9 +1,11 @@
 """Validates the spec of a StatefulSet whenever one is created or updated.
 
-`errors` collects the violations. Its methods `with_kubernetes_*` give the field path or the reason (such as
-INVALID) that Kubernetes reports for an error, where Orchestra's own differs. A check of a name's syntax, such
-as `names.dns_label`, returns an error message or None. `errors.one_of` also accepts "", unless it is called
-with `optional=False`. AT_MOST_ONE is the key of the annotation that keeps a pod from running twice.
+`errors` collects the violations. For some of them, Kubernetes reports another field path or reason code than
+Orchestra does. `errors.with_kubernetes_path(ours, theirs)` and `errors.with_kubernetes_reason(theirs)` return
+a view of `errors` that also records Kubernetes' variant, for REST clients.
+
+A check of a name's syntax, such as `names.dns_label`, returns an error message or None. `errors.one_of` also
+accepts "", unless it is called with `optional=False`.
 """
 
 from orchestra.objects import intstr, names
@@ -17,12 +19,13 @@ from orchestra.pb import apps
 
 
 def validate_stateful_set(errors: FieldErrors, obj: apps.StatefulSet) -> None:
-    """Checks the spec, and the template's annotation that keeps a pod from running twice (`fencing.py`)."""
+    """Checks the spec, including the annotation AT_MOST_ONE of the pod template."""
     spec = obj.spec
     _validate_templates(errors, spec)
-    # With "true", a pod runs only while its node holds a lease from the control plane, and is not replaced
-    # before that lease expires. PINNED ("pinned") is for pods whose data is on one node: they need no lease,
-    # and are replaced only once their node reports that they have ended. "false" turns the protection off.
+    # This annotation keeps a pod on an unreachable node from being replaced while it may still run. With
+    # "true", the node stops the pod after a timeout, and the pod is replaced after that. With PINNED, it
+    # keeps running, and is replaced only once the node reports that it has ended. "false" turns the
+    # protection off.
     protection = spec.template.metadata.annotations.get(AT_MOST_ONE, "true")
     path = f"spec.template.metadata.annotations[{AT_MOST_ONE}]"
     errors.with_kubernetes_path("spec.template.metadata", "spec.template").one_of(

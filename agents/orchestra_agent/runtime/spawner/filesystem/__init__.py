@@ -1,5 +1,5 @@
 """Containers' root file systems and volume mounts.
 
-Start at `node_rootfs`, which prepares once what all containers of the node share. Then read `rootfs`, which
-builds the root file system of one container.
+`node_rootfs` prepares the overlay layer that the node's containers share, with an empty /tmp and /run and a
+minimal /dev. Read it first, and then `rootfs`, which builds the root file system of one container.
 """

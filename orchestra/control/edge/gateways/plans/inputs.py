@@ -121,7 +121,7 @@ class ClusterLookups:
     # Returns a Service by its namespace and name.
     service: Callable[[str, str], core.Service | None]
     namespace_labels: Callable[[str], Mapping[str, str]]
-    # Returns the certificate of a Secret, why it has none, or None if there is no such Secret.
+    # See `PlanInputs.certificate`.
     certificate: Callable[[str, str], "CheckedCertificate | str | None"]
     # Whether the cluster has a pool of load-balancer addresses.
     has_pool: Callable[[], bool]
@@ -162,7 +162,7 @@ class PlanInputs:
         return self._cluster.namespace_labels(name)
 
     def certificate(self, namespace: str, name: str) -> "CheckedCertificate | str | None":
-        """Returns the certificate of a Secret, why it has none, or None if there is no such Secret."""
+        """Returns a Secret's certificate, an error message if it is unusable, or None without the Secret."""
         self.dependencies["Secret", namespace, name] = None
         return self._cluster.certificate(namespace, name)
 
