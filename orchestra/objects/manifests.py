@@ -233,8 +233,8 @@ class _Loader:
         if not isinstance(members.value, list):
             self._add_problem(item.node.line_at(("items",)), render_path(path), "expected a list of objects")
             return []
-        # The items may leave out apiVersion and kind, and then inherit the list's. That may be a "view": an
-        # API version other than the one in which the kind is stored, such as autoscaling/v1.
+        # The items may leave out apiVersion and kind, and then inherit the list's. `view_for` finds the API
+        # versions in which a kind is served but not stored, such as autoscaling/v1 for an autoscaler.
         resource = kind and (view_for(item.data.get("apiVersion"), kind.kind) or kind)
         implied = {"apiVersion": resource.api_version, "kind": resource.kind} if resource else {}
         if is_custom_list:
@@ -295,8 +295,8 @@ class _Loader:
             found = validate_create(_as_created(obj), compiles=False)
         else:
             found = _check_name(obj)
-        # A lenient violation breaks a rule that earlier releases did not enforce. Orchestra's gRPC API, to
-        # which the commands send the objects, accepts it with a warning, so it is only a warning here too.
+        # A violation is `lenient` if Orchestra 0.4.0 still accepted such objects. For compatibility, the gRPC
+        # API that the commands use only warns about it, so it is only a warning here too.
         violations = [each for each in found if not each.lenient]
         for violation in violations:
             path = (*item.path, *_parse_path(violation.path))
@@ -352,8 +352,8 @@ def _is_independent(root: TreeNode, path: TreePath, violation: Violation, undeco
 
     For a misspelt `comand`, this avoids a second error that `command` is missing.
     """
-    # FieldValueNotFound is a reference to something that the object lacks, such as a volume. What is referred
-    # to, or a missing field, may be among the undecoded fields.
+    # A field may seem to be missing only because it failed to decode. So may the target of a reference, such
+    # as the volume that a volumeMount names, which is reported as FieldValueNotFound.
     if violation.reason == "FieldValueNotFound" or root.at(path) is None:
         return False
     return not any(path[: len(bad)] == bad or bad[: len(path)] == path for bad in undecoded)

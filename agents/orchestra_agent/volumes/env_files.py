@@ -20,8 +20,9 @@ def env_file_reader(
     """Returns a function that reads a file, given a volume's name and a path in that volume.
 
     That function returns None for a missing file, and raises EnvironmentFailure, also for files over 1 MiB.
-    `spawner_root` is the path prefix through which the agent sees the mount namespace of the spawner (the
-    container runtime), where in-memory volumes are mounted. It is "" if there is no such namespace.
+    In-memory volumes are mounted only in the mount namespace of the spawner (the container runtime). The
+    agent reaches a path there by prepending `spawner_root`, such as /proc/self/fd/7: an open descriptor of
+    that namespace's root directory. It is "" if the spawner has no mount namespace of its own.
     """
 
     def read(volume: str, path: str) -> str | None:

@@ -1,7 +1,7 @@
 """etcd's Cluster service: lists and changes the members of the Raft group of Orchestra's store.
 
-Each member is a master (a control-plane server), and `Backend` is the local one. A member has separate
-addresses for the other members, for Orchestra's API and for etcd's API.
+Each member is a master (a control-plane server). `Backend` gives access to the member in this process.
+A member has separate addresses for the other members, for Orchestra's API and for etcd's API.
 """
 
 from collections.abc import Sequence
@@ -51,7 +51,6 @@ class EtcdClusterService:
         if existing is None:
             raise EtcdError(MEMBER_NOT_FOUND)
         addresses = _peer_addresses(request.peerURLs)
-        # The other fields stay. `is_learner` and `is_voter` are both true while a promotion is uncommitted.
         await self._backend.update_member(
             MemberInfo(
                 existing.id,

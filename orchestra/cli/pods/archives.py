@@ -173,9 +173,10 @@ def unpack(stream: ReadableStream, base: str, target: Path, warn: Callable[[str]
     """Unpacks the file or directory named `base` in the archive to `target`. Returns the number of entries.
 
     Nothing is written outside of `target`: links that lead out of it are skipped. Holes stay holes.
-    Raises: OrchestraError for a name that would leave `target`. After all other entries are unpacked, it
-    raises Reported (the error for a partial failure), with a line for each existing file that must not be
-    replaced.
+    Existing regular files are replaced, but a directory is not replaced by a file. Devices, pipes, sockets
+    and the user's own links out of `target` are not replaced either.
+    Raises: OrchestraError for a name that would leave `target`. After all other entries are unpacked,
+    Reported (an error with several messages) if any entry was skipped because of an existing file.
     """
     unpacker = _Unpacker(base, target, warn)
     count = 0
@@ -203,8 +204,8 @@ class _Unpacker:
         self.refused: list[str] = []
         # The local paths of those entries. Entries below them are skipped too.
         self._refused_paths: set[str] = set()
-        # Each unpacked path in the upper and lower case in which it first appeared, by its case-folded form.
-        # Paths are kept as text, because Path objects on Windows ignore case.
+        # The first spelling of each path, such as {"out/readme": "out/README"}, to detect names that collide
+        # on a case-insensitive disk. Paths are kept as text, because Path objects on Windows ignore case.
         self._spellings: dict[str, str] = {}
 
     def _local_path(self, name: str) -> Path:
@@ -227,7 +228,7 @@ class _Unpacker:
         if local_path == self._target and member.isdir():
             _make_directory(local_path, member)
         elif local_path == self._target and member.isreg():
-            # The user named this path, so links and devices are written to.
+            # The user chose this path, so write through a symlink or into a device there, as `cp` does.
             write_into(archive, member, local_path)
         # An earlier entry may be a link that leads out of the target.
         elif local_path != self._target and not _is_within(local_path.parent, self._target):
@@ -258,7 +259,7 @@ class _Unpacker:
             return False
         found = kind_of_file(mode)
         if stat.S_ISLNK(mode):
-            # Unpacking makes only links that stay inside, so any other one belongs to the user.
+            # `_create` makes no link that leads out of the target, so the user has made such a link.
             if _is_within(local_path, self._target) or (
                 member.issym() and os.readlink(local_path) == member.linkname
             ):

@@ -51,9 +51,9 @@ class VolumeNeeds:
 class PodClaims:
     """Computes the VolumeNeeds of pods from the volume informers and the view, and changes neither.
 
-    Without `space`, it builds a tracker from the objects in `caches`. Such a tracker knows the nodes' disk
-    sizes, but has no measurements of free space, CSIDrivers or CSIStorageCapacities until the caller adds
-    them.
+    Without `space`, it builds a tracker from the classes, volumes and claims in `caches`. Only the nodes'
+    disk sizes then limit new volumes, unless the caller also gives that tracker the measured free space, or
+    the CSIDriver and CSIStorageCapacity objects.
     """
 
     def __init__(self, caches: VolumeCaches, view: ClusterView, space: CapacityTracker | None = None) -> None:
@@ -88,7 +88,7 @@ class PodClaims:
         """Adds the constraints of one claim to `needs`. Returns why the claim is unusable, or ""."""
         if claim.metadata.HasField("deletionTimestamp"):
             return "is being deleted"
-        # The claim has the name for one of the pod's generic ephemeral volumes, but another owner or none.
+        # A generic ephemeral volume uses the claim named POD-VOLUME, but only if the pod owns that claim.
         if volumes.is_foreign_ephemeral_claim(claim, pod):
             return "was not created for this pod"
         volume = self._caches.volume_of(claim)
@@ -170,11 +170,11 @@ class PodClaims:
         return _ClaimOptions(
             matching_volumes,
             storage_class,
-            volumes.storage_bytes(claim.spec.resources.requests),
-            volumes.checked_folder(storage_class),
-            volumes.space_rule(storage_class) == volumes.SPACE_RESERVED,
-            self.space.assumed_node(claim),
-            volumes.storage_class_name_of(claim) if volumes.is_external(storage_class) else "",
+            size_bytes=volumes.storage_bytes(claim.spec.resources.requests),
+            folder=volumes.checked_folder(storage_class),
+            reserves=volumes.space_rule(storage_class) == volumes.SPACE_RESERVED,
+            assumed_node=self.space.assumed_node(claim),
+            external_class=volumes.storage_class_name_of(claim) if volumes.is_external(storage_class) else "",
         )
 
     def _has_room(self, needs: VolumeNeeds, claim_options: Sequence["_ClaimOptions"], node: NodeView) -> bool:
@@ -182,8 +182,7 @@ class PodClaims:
         # By folder: (whether `_ClaimOptions.reserves` is set for any of its claims, the total size in bytes).
         wanted: dict[str, tuple[bool, int]] = {}
         for options in claim_options:
-            # A claim that is assumed on this node is counted already, and a provisioner may be using its
-            # space.
+            # The tracker already counts this claim on this node, so checking it would count its size twice.
             if options.assumed_node == node.name:
                 continue
             if options.folder is not None:
@@ -212,7 +211,8 @@ class _ClaimOptions:
     size_bytes: int = 0
     # The folder whose disk must have space, or None if Orchestra does not check the disk.
     folder: str | None = None
-    # Whether the class requires the declared sizes of all volumes to fit on the disk.
+    # If False, the claim only has to fit into the disk's free space. If True, the sum of `spec.capacity` of
+    # all volumes on the disk must also fit on it, however little data they hold.
     reserves: bool = False
     # The node against whose space the claim is counted already, or "".
     assumed_node: str = ""

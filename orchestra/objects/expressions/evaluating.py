@@ -6,7 +6,7 @@ a thread with Kubernetes' full budgets. The error messages are Kubernetes'.
 
 `AdmissionPrograms` has the compiled expressions of the policy or webhook, in the order of its spec. An
 `Expression` has a `program` if it has compiled, and otherwise a `problem`, the compiler's error message.
-REQUEST_COST_MAX is the full budget of a policy's validations, and again of its audit annotations.
+A policy's validations share a budget of REQUEST_COST_MAX. Its audit annotations get another of that size.
 """
 
 from collections.abc import Mapping, Sequence

@@ -45,7 +45,7 @@ _TYPES: Final[dict[str, dict[str, str]]] = {
     "validatingwebhookconfigurations.admissionregistration.k8s.io": {"Webhooks": "integer"},
     "volumeattachments.storage.k8s.io": {"Attached": "boolean"},
 }
-# Kubernetes' order of columns, for the resources where our command line keeps the order of its first release.
+# Kubernetes' columns in its order, for the resources whose table differs in our command line.
 # `*` marks the columns that only `-o wide` shows.
 _ORDERS: Final = {
     "events": "LAST SEEN,TYPE,REASON,OBJECT,SUBOBJECT*,SOURCE*,MESSAGE,FIRST SEEN*,COUNT*,NAME*",

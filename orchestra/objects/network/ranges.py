@@ -182,8 +182,8 @@ def _parse_span(word: str) -> Span:
         block = _parse_cidr(word)
         first = block[0]
         last = block[-1]
-        # The CIDR is only a part of a LAN, so its first and last address are normally usable. They are left
-        # out only if they look like the LAN's network address or broadcast address.
+        # A pool such as 192.168.1.240/28 is normally part of a larger subnet, so its first and last address
+        # are usable. They are left out only if they end like a network address (.0) or a broadcast (.255).
         if block.num_addresses > 2 and first.packed[-1] == 0 and (block.version == 4 or not first.packed[-2]):
             first += 1
         if block.num_addresses > 2 and last.packed[-1] == 0xFF and block.version == 4:

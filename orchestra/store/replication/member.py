@@ -114,9 +114,9 @@ class Member:
         # Tracks whether this member can serve requests. `contact.problem` is "" while it can, and otherwise
         # says that it is cut off from its leader or far behind it.
         self.contact = GroupContact()
-        # The master sets this to `GrpcTransport.report_on_time`. It is called with the term and the leader's
-        # id at each heartbeat interval, to show that the event loop is not lagging, and with zeros at a stop.
-        # If a call is late, the transport's threads tell the peers that this member is busy rather than dead.
+        # Resets a watchdog for the event loop. It is called with the term and the leader's id at each
+        # heartbeat interval, and with zeros at a stop. The master sets it to `GrpcTransport.report_on_time`.
+        # If the loop is blocked, a thread then tells the peers that this member is alive, to avoid elections.
         self.report_on_time: Callable[[int, int], None] = lambda term, leader: None
         self._heartbeat_ticks = settings.heartbeat_ticks
         self._tick_count = 0
@@ -365,7 +365,7 @@ class Member:
     # Requests to the leader.
 
     async def propose_once(self, command: bytes) -> CommandResult:
-        """Proposes a command in this leader's current term, and never again in a later one.
+        """Proposes a command as the leader. If the leader changes, it is not resent to the new one.
 
         `MemberElection` uses it to write the key that names this master as the leader in this term.
         """

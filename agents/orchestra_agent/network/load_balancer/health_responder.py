@@ -1,7 +1,7 @@
 """A minimal HTTP server for the health checks of load balancers, with one response on each connection.
 
 It serves the Services' health check node ports (`service_health.py`). The agent, the daemon on each node,
-also does kube-proxy's job, so this serves kube-proxy's two HTTP ports too (`health_ports.py`).
+replaces kube-proxy, so this also serves kube-proxy's /healthz, /livez and /proxyMode (`health_ports.py`).
 """
 
 import asyncio

@@ -4,8 +4,10 @@ The pod's worker (`pods/worker.py`) calls this module on the instructions of the
 the container runtime creates the sandbox, the pod waits for its volumes, and if necessary for the node's IP
 address and for the node's lease.
 
-The lease is the control plane's promise not to start the node's pods elsewhere for some time. A pod that must
-never run twice is "leased": it runs only while the node holds the lease.
+The lease is the control plane's promise not to replace the node's StatefulSet pods for some time. A pod with
+the annotation orchestra.dev/at-most-one: "true", which the StatefulSet controller sets, is "leased": it is
+stopped when the lease expires, so that it cannot still run on an unreachable node when its replacement
+starts.
 
 RuntimeLost means that the container runtime's process has ended, and every container with it. MailboxClosed
 means that the queue of events for the pod's state machine has been closed.
@@ -129,7 +131,8 @@ class PodSandbox:
             spec = _with_user_namespace(spec, self._directory.user_ids)
         await runtime.open_sandbox(spec)
         if not network.has_own_namespace:
-            # Without the cluster's DNS server, the pod finds Services through its /etc/hosts.
+            # If cluster IPs do not work in the node's network, this lists the Services in the pod's
+            # /etc/hosts.
             await self._context.write_service_names(self.pod)
         else:
             try:

@@ -71,9 +71,9 @@ def running_container_name(worker: "PodWorker", container: str) -> str:
 def _adapt_kubectl_cp(command: list[str]) -> list[str]:
     """Adapts the `tar` command of `kubectl cp` on a rootless node. Other commands are returned unchanged.
 
-    The archive's files are typically owned by the user who runs the agent. If the agent's user namespace does
-    not map that uid, tar, as the container's root, would fail to restore their owner. The option -o tells tar
-    not to restore owners.
+    `kubectl cp` records the local files' owner in the archive, and tar in the container restores that owner.
+    If the user who runs the agent also runs kubectl, the owner is the agent's uid. If the agent's user
+    namespace does not map that number, tar would fail, so it gets the option -o: do not restore owners.
     """
     # The agent's user namespace maps the ids from 0 up to, but not including, `count`. `user` is the agent's
     # uid on the host, which is 0 only if it runs as the real root.

@@ -1,6 +1,7 @@
 """Serves the `orchestra image` commands that act on this node's images: list, prune, remove and pull.
 
-A master relays each call of its gRPC service Images as a stream, and `dispatcher.py` calls `run_command`.
+The command line calls the control plane's gRPC service `Images`, which forwards the request to this node's
+agent. `dispatcher.py` then calls `run_command`, with a `StreamCall`: the gRPC stream for the responses.
 """
 
 import asyncio

@@ -21,8 +21,8 @@ from orchestra.security.access.filters.guard import WebContext
 from orchestra.store.kv.contract import StoreUnavailable
 
 PREFIX: Final = "/dashboard"
-# The first path segments that belong to the REST API. Below "insight" are the cluster overview, the history
-# and the diagnoses that the dashboard shows.
+# The first path segments that belong to the REST API. /insight is Orchestra's own API for the dashboard: a
+# cluster overview, recent history, and explanations of why an object does not work.
 _API_ROOTS: Final = frozenset(("api", "apis", "insight", "version"))
 # The time limit for beginning or ending a session.
 _SESSION_TIMEOUT_SECONDS: Final = 5.0

@@ -115,9 +115,9 @@ class KubeletPages:
             else:
                 self._values[each.uid][each.container].update(each.values)
         self._counters = stats.counters
-        # `stats.pods` has rates, such as the current CPU usage. An agent before Orchestra 0.5.0 sends only
-        # those. A later agent measures rates and counters separately, so a container that has a rate but no
-        # counters has exited in between, and is skipped.
+        # `stats.pods` has the current CPU and memory usage, which the agent measures separately from the
+        # counters. A container that is only in `stats.pods` has exited between the two measurements, and is
+        # skipped. The exception is an agent before Orchestra 0.5.0, which sends no counters.
         has_counters = any("cpu_ns" in each.values for each in stats.counters)
         for pod in stats.pods:
             for name, usage in (("", pod.usage), *((each.name, each.usage) for each in pod.containers)):

@@ -1,8 +1,8 @@
 """Passes reports about the use of Services to the scale-to-zero controller, on the leading master.
 
-A use *wakes* a workload that was scaled to zero, and keeps a running one from being scaled down. Uses are
-reported by the agents, whose nodes keep a client's connection to such a workload's Service waiting, and by
-the API when it proxies a request or a stream.
+A use *wakes* a workload that was scaled to zero, and keeps a running one from being scaled down. A node's
+agent reports a use when a client connects to the Service of a workload with zero replicas, and holds that
+connection while the workload starts. The API server reports a use when it proxies a request or a stream.
 
 The leading master is the one that runs the controllers. Its *hub* (`orchestra.control.agents.hub`) serves the
 sessions (gRPC streams) of the nodes' agents, and sends them *updates*: the changes of objects such as
@@ -46,8 +46,9 @@ class ServiceUse:
         self.closed = asyncio.Event()
         # Provided by the hub. Returns, by node name, the agents that have applied their initial updates.
         self.agent_outboxes: Callable[[], Mapping[str, SurveyOutbox]] = dict
-        # Provided by the hub, which limits the rate of its messages. Returns the extra time that an update
-        # may therefore need to reach the last agent. It is 0 in a small cluster.
+        # Provided by the hub, which rate-limits its updates in a large cluster. Returns the longest delay
+        # that this causes, or 0 in a small cluster. The controller adds it to its timeout for the agents'
+        # reports.
         self.delay_ms: Callable[[], int] = lambda: 0
         # Provided by the controller. The hub calls it with a node's report of idle times, or with None when
         # the node's session ends.

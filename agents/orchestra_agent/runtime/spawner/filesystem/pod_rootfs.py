@@ -23,13 +23,14 @@ if TYPE_CHECKING:
 class PodRootfs(Serializable):
     """A tmpfs of one pod at `path`, with these directories:
 
-    names/   files such as /etc/hosts: a layer over the node's files, or mounted one by one in an image.
+    names/   the pod's own /etc/hosts and similar files. In an overlay of the node's files, this directory is
+             a layer. In an image, each file is mounted separately.
     shm/     the pod's /dev/shm.
     layers/  its containers' writable layers, if overlayfs cannot use the disk's file system for them.
     """
 
-    # At an upgrade, the spawner serializes this object for its new version. That state has the class's former
-    # name, which released versions expect (see `state.py`).
+    # At an upgrade, the spawner serializes its objects for its new version (see `state.py`). Earlier releases
+    # called this class `Shared`, so it is still serialized under that name.
     STATE_NAME = "Shared"
 
     def __init__(self, name: str, path: str) -> None:
@@ -52,8 +53,8 @@ class PodRootfs(Serializable):
     def make(cls, node: NodeRootfs, name: str, files: Mapping[str, str]) -> Self:
         """Mounts the pod's tmpfs, and writes its own files there, such as /etc/hosts.
 
-        `node` has what the root file systems of all containers share, including the spawner's `directory`.
-        `files` maps the path of each file to its text. Raises: OSError.
+        The mount point is below `node.directory`, the spawner's working directory for all pods. `files` maps
+        the path of each file to its text. Raises: OSError.
         """
         self = cls(name, f"{node.directory}/pods/{name}")
         os.mkdir(self.path)

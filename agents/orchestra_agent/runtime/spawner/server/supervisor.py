@@ -6,10 +6,10 @@ requests of the agent (the node daemon, like the kubelet). A process is a contai
 its streams to the agent. The output of any other command is collected from its `output_fd`.
 
 A command's `parent_container` is the id of its container, and is empty for a main process. A process's
-`group` is the name of its container's cgroup. Its `tag` is a number that all processes of the container
-inherit in an unused resource limit, by which `process_tags` finds them without cgroups. In a container's PID
-namespace, PID 1 is either the main process (`is_pid_1`) or a "pause process", which is there only to be
-PID 1. A `Capture` copies one of a container's output streams to its log.
+`group` is the name of its container's cgroup. Its `tag` is a number that identifies its container even
+without cgroups: `process_tags` stores it in RLIMIT_LOCKS, which Linux ignores and child processes inherit.
+In a container's PID namespace, PID 1 is either the main process (`is_pid_1`) or a "pause process", which is
+there only to be PID 1. A `Capture` copies one of a container's output streams to its log.
 """
 
 from __future__ import annotations
@@ -46,7 +46,8 @@ _RECHECK_MAX_S = 0.5
 _HANG_UP_MS = 2000
 # Programs that only wait, and so need no grace period. A script often ends with one.
 _IDLE_PROGRAMS = ("sleep", "tail")
-# How long PID 1 may keep running after its handler has raised the stop signal again in order to die of it.
+# A SIGTERM handler may restore the default action and send itself the signal again, as Node.js does. The
+# kernel drops that signal for PID 1, so the spawner kills the process instead, after at least this delay.
 _RAISED_AGAIN_S = 0.5
 
 
@@ -317,10 +318,10 @@ class ProcessSupervisor(StatePart):
     def _is_in_grace_period(self, process: SpawnedProcess) -> bool:
         """Whether a container's other processes may keep running after its main process has exited.
 
-        A container ends with its main process, unless the stop signal has killed that: then the others get
-        the rest of the grace period. Under containerd, a shell script is PID 1 and survives SIGTERM, so the
-        server that it has started gets that time. Where a pause process is PID 1, the shell dies of SIGTERM,
-        and its server must get that time too.
+        They may if the stop signal has killed the main process, and then get the rest of the grace period.
+        An example is a shell script that has started a server. Under containerd the shell is PID 1, which
+        SIGTERM does not kill, so the server keeps running. Here a pause process may be PID 1, so that SIGTERM
+        kills the shell, and the server must not lose its time because of that.
         """
         status = process.wait_status
         if process.killed or process.stop_signal in (0, signal.SIGKILL) or status is None:
@@ -335,7 +336,8 @@ class ProcessSupervisor(StatePart):
         commands = {
             command.pid for command in self.processes.values() if command.parent_container == process.id
         }
-        # A script that has a handler may sleep in it on purpose.
+        # If the main process has handled the stop signal, a `sleep` may be part of its shutdown, so it
+        # counts.
         idle = () if process.has_handled_stop else _IDLE_PROGRAMS
         return any(
             pid != process.pid
@@ -418,7 +420,7 @@ class ProcessSupervisor(StatePart):
         limited = [each for each in running if each.pod in groups or each.group in groups]
         if cgroups.version:  # It is 0 on a node without cgroups.
             return {each: cgroups.processes(each.group) for each in limited}
-        # The pids by "mark", which is as much of a tag as can be read back from a process.
+        # RLIMIT_LOCKS holds only a shortened form of a tag, `mark_of(tag)`, so the pids are grouped by that.
         tagged: dict[int, list[int]] = {}
         for pid, mark in process_tags.tagged_processes():
             tagged.setdefault(mark, []).append(pid)
