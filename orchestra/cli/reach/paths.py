@@ -2,14 +2,14 @@
 
 That command tells whether the NetworkPolicies ("policies") allow a connection. An "end" (`TrafficEndpoint`)
 is a single network peer, and `end.node` is the name of its node. Its `Role` is POD, a node's ingress PROXY, a
-node's DNS server, anything else in a NODE's own network namespace, or OUTSIDE. DNS_ENDPOINT stands for the
-DNS server of no particular node.
+node's DNS server, anything else in a NODE's own network namespace, or OUTSIDE. As a destination, DNS_ENDPOINT
+is a placeholder for the DNS server of the client's node.
 
 A "target" is an end and a port at which the connection arrives, through its `service` if it has one. Its
-`version` is an IP version, or 0 for any. For a node port or a hostPort, its `entry` is the node's end and the
-port that the client dials. Nodes translate addresses on the way, so the egress and the ingress policies may
-see different connections. A node's "gateway" is its own address in the pod network, which it uses as the
-source of translated connections.
+`version` is an IP version, or 0 for any. If the client dials a node port or a hostPort, the target's `entry`
+is the pair (end of the dialed node, dialed port). Nodes translate addresses on the way, so the egress and the
+ingress policies may see different connections. A node's "gateway" is its own address in the pod network,
+which it uses as the source of translated connections.
 
 Ends that no policy can distinguish are evaluated once, so that two large workloads cost as little as two
 pods.
@@ -169,7 +169,8 @@ class PathFinder:
         if source.node == pod.node or node is None:
             yield source
         elif any(ip_address(each).is_loopback for each in source.addresses):
-            # The nodes of a local cluster (`orchestra up`) share one machine, which is every pod's own node.
+            # Nodes with loopback addresses share one machine (`orchestra up`). So the client is on the pod's
+            # machine, and the pod sees the connection as coming from its own node.
             yield self._gateway(pod.node)
         else:
             # This condition's reason names how the node reaches other nodes' pods. "Mixed" means that some

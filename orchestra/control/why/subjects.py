@@ -5,10 +5,10 @@ question (`source`) with its pods, sorted into `placed` (on a node), `waiting` (
 (of an older template, to be replaced by a rollout). The pods that the workload's controller has yet to create
 are built here as *drafts*, and count as waiting.
 
-A subject also describes its rollout. `rolls` is whether a new template starts a rolling update, and
-`unavailable` is a Deployment's maxUnavailable. With the `order` BY_NAME a new pod replaces the old pod of the
-same name, and with BY_NODE the one on the same node. For these two orders, `unavailable` is 1 if the old pod
-leaves before the new one is placed, and 0 if it leaves afterwards.
+A subject also describes its rollout. `rolls` is whether a new template starts a rolling update. `order` says
+which old pod a new pod replaces: by default any, with BY_NAME the one of the same name, and with BY_NODE the
+one on the same node. `unavailable` is the rollout's maxUnavailable. With BY_NAME and BY_NODE, it is 1 if the
+old pod leaves before the new one is placed, and 0 if it leaves afterwards.
 
 A pod is `is_active` if it has neither finished nor been deleted. `target_of` returns a name such as
 `deployment/web`, and `spec_of` the spec of a pod or of a workload's pod template. `ClusterReader.note` adds a
@@ -75,10 +75,11 @@ class SubjectBuilder:
         if kind_of(obj) is not kinds.POD:
             subject = await self._of_workload(obj)
         elif obj.metadata.resourceVersion:
-            # The pod is stored in the cluster. With a `file`, applying that manifest would not change it.
+            # The pod exists in the cluster. A pod from a manifest has a resourceVersion only if applying it
+            # would change nothing, and is then examined without its workload.
             subject = await self._of_pod(obj, alone=bool(file))
         else:
-            # The pod of a manifest is new, or differs from the stored pod of its name and would replace it.
+            # Applying the manifest would create this pod, or replace the existing pod of the same name.
             pods = await self._reader.pods(obj.metadata.namespace)
             old = [pod for pod in pods if pod.metadata.name == obj.metadata.name and is_active(pod)]
             subject = await self._add_drafts(

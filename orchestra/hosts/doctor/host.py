@@ -67,6 +67,7 @@ def host_findings(facts: MachineFacts, purpose: MachinePurpose) -> list[Finding]
 
 def _advertised_address_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterator[Finding]:
     address = purpose.flag(MASTER, "advertise").rpartition(":")[0].strip("[]")
+    # `lacks_address` is True only for an IP address that is certainly not one of the machine's.
     if facts.lacks_address(address):
         yield Finding(
             f"the master advertises {address}, but the machine has {facts.address}",
@@ -86,7 +87,6 @@ def _architecture_findings(facts: MachineFacts) -> Iterator[Finding]:
 
 
 def _cgroup_findings(facts: MachineFacts) -> Iterator[Finding]:
-    # `facts.controllers` has the available cgroup controllers.
     missing = [name for name in ("cpu", "memory", "pids") if name not in facts.controllers]
     if len(missing) == 3:
         yield Finding(

@@ -6,8 +6,8 @@ does no I/O.
 
 The agent (the node daemon) keeps a gRPC stream to the master, its "session". Pieces arrive on it in batches
 of updates (`Orders` messages), in which each order adds, replaces or removes one object. A session begins
-with a full list of all objects, and `Orders.synced` marks the batch that completes that list. Only its pieces
-may take longer to arrive: see `_is_pending`.
+with a full list of all objects, and `Orders.synced` marks the batch that completes that list. But a newly
+elected master may still be computing its routes, and then sends the pieces later: see `_is_pending`.
 """
 
 from collections import Counter

@@ -4,13 +4,15 @@
 I/O. `table.py` explains the sets. The terms are:
 
 - A pod's *number* is the offset of its address in the node's pod CIDR, and determines its network device.
-- A *class* is a numbered set of remote addresses that all rules treat alike (`classes.py`). An address is in
-  up to three: one for its groups, one for the ipBlocks that cover it, and the class of all addresses.
+- A *group* is the pods that the control plane has resolved from a selector in a rule.
+- A *class* is a numbered set of remote addresses that all rules treat alike (`classes.py`). Addresses that
+  are in the same groups form a class, and so do those that the same rules' ipBlocks cover. One more class has
+  all addresses. So an address is in up to three classes.
 - A *row* has the ports that a pod allows to each class in one direction. A *cell* is one entry of a row.
 - A *profile* computes a row, and is shared by pods with the same policies and named ports (`profiles.py`).
-- A *group* is the pods that the control plane has resolved from a selector in a rule.
 - A set of ports (`Ports`) has spans (protocol, first port, last port). ALL_TRAFFIC allows everything.
-- Each distinct set of ports also has a number, to which the kernel maps a class and a pod's device.
+- Each distinct set of ports has a number too. An nftables map leads from (class, pod's device) to the number
+  of the ports that are allowed.
 
 A `SetChange` adds elements to a named nftables set or map, or deletes them. An `Element` is a key, the type
 of the netlink attribute that follows the key (NOTHING in a set, VALUE in a map), and that attribute. The
@@ -46,8 +48,8 @@ class DesiredTableState(NamedTuple):
     pods: Mapping[int, PodPolicies]
     # For each changed address, the groups of pods that it now belongs to. A new table needs all addresses.
     peers: Mapping[str, AddressClass]
-    # The ipBlocks of each rule as text, mapped to the namespace of a policy that has them. If too many blocks
-    # overlap, those of the namespace with the most entries here are refused.
+    # Each key is one rule's ipBlocks, as "FIRST-LAST,FIRST-LAST". Its value is the namespace of a policy with
+    # that rule. If the blocks overlap too often, those of the namespace with the most keys are not installed.
     ranges: Mapping[str, str]
     # Differs from the previous state's version whenever a policy has changed.
     version: int
@@ -125,7 +127,7 @@ class PolicyTableModel:
         used = dict.fromkeys(keys.values())
         has_changed = desired.version != self._version
         self._version = desired.version
-        # The ipBlocks that have no classes, because the number of overlapping blocks would be too high.
+        # The keys of `desired.ranges` that are not installed. A profile that needs one of them is refused.
         refused = self._classes.refused
         spare = [] if has_changed else [key for key in self._profiles if key not in used][-_SPARE_PROFILES:]
         created_classes, removed_classes = self._classes.take_changes()
@@ -135,7 +137,8 @@ class PolicyTableModel:
         # Existing profiles come first, so that it is a new profile that is refused at the node's limit.
         for key in sorted((*spare, *used), key=lambda each: each not in existing):
             profile = existing.get(key)
-            # A change of policies may lift or cause a refusal, which only a new profile finds out.
+            # A profile checks `refused` only when it is created, and a refusal is permanent. So it is created
+            # again if changed policies may lift or cause a refusal.
             if profile is None or (has_changed and (profile.refusal or refused)):
                 profile = AccessProfile(*key, refused)
                 profile.update(self._classes.numbers, ())

@@ -1,8 +1,8 @@
 """The file format in which the node agent (like the kubelet) saves Services and EndpointSlices.
 
 `ServiceCatalog`, the agent's cache of these objects, uses it so that Services work after a restart of the
-agent while the control plane is unreachable. The file is an `Orders` message, in which the control plane
-otherwise sends the agent a batch of updates. Each update (an `Order`) carries one object.
+agent while the control plane is unreachable. The file reuses `Orders`, the protobuf message for a batch of
+updates from the control plane to the agent. Each update (an `Order`) carries one object.
 """
 
 from collections.abc import Iterable

@@ -105,7 +105,7 @@ class Http1Handover(asyncio.Protocol):
             self._inner.connection_lost(error)
 
     def go_away(self) -> None:
-        """Tells the stopping server not to wait for the client to read a GOAWAY, which HTTP/1 lacks."""
+        """Called on shutdown to send GOAWAY. HTTP/1 has none, so this reports the connection as drained."""
         self._server.drained(self)
 
     def abort(self, why: str) -> None:

@@ -158,14 +158,12 @@ class PodReportWriter:
         await self._begun.wait()
         # The author is the identity with which the writes pass admission, here the user system:node:NAME.
         author = replace(authors.node_author(self._node), waiting=self._release_write_slot)
-        # This repeats `_step` forever in one worker task.
+        # This repeats `_step` forever. If a step has to wait for a webhook or for a retry, the next step
+        # starts in a new task, so that other pods' reports are not held up.
         await run_workers(self._step, count=1, author=author)
 
     async def _step(self) -> None:
-        """Writes the queued reports as one batch.
-
-        If a report waits for a webhook or for a retry, `run_workers` starts the next step in parallel.
-        """
+        """Writes the queued reports as one batch. Calls may overlap."""
         await self._wake.wait()
         self._wake.clear()
         batch = [self._pending.pop(uid) for uid in tuple(self._pending) if uid not in self._writing]
@@ -197,8 +195,8 @@ class PodReportWriter:
     def _release_write_slot(self) -> contextlib.AbstractContextManager[None]:
         """Releases the current task's write slot, if it holds one.
 
-        It also serves as `Author.waiting`, a function whose context manager a write enters while it waits for
-        a webhook. Such a write thus gives up its slot, and does not block the writes of other nodes.
+        The object store also calls it, as `author.waiting`, before a write waits for an admission webhook, so
+        that a slow webhook does not block other nodes' writes. That hook must return a context manager.
         """
         if (task := asyncio.current_task()) in self._slot_holders:
             self._slot_holders.remove(task)
@@ -282,8 +280,8 @@ class PodReportWriter:
             if report.finished and mirrored_hash(found) != mirrored_hash(wanted):
                 # The mirror shows another version of the static pod than the one that has finished.
                 return
-            # The mirror may be gone already. An agent that has no static pod for a mirror also sends a
-            # `finished` report with the mirror's own uid, for which `_write` removes it.
+            # `_write` may have removed the mirror already: when a static pod's file is deleted, the agent
+            # also sends a `finished` report for the mirror pod itself.
             with contextlib.suppress(NotFound):
                 await self._remove(report.namespace, report.name, found.metadata.uid)
             found = None

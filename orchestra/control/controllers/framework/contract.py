@@ -101,13 +101,13 @@ class ControllerContext:
     loads: PodLoads
     # Finds the pods that a label selector matches.
     selections: PodSelectorIndex = field(init=False)
-    # Detects periods in which very many pods change.
+    # Detects periods in which very many pods change, so that controllers can reconcile less often.
     bursts: PodBursts = field(init=False)
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "selections", PodSelectorIndex(self.informers.of(POD)))
-        # The controllers have a time budget for each iteration of the event loop. `is_bulk_work_waiting`
-        # returns whether it ran out in the last one.
+        # `is_bulk_work_waiting` returns whether the controllers are overloaded: they have used up their share
+        # of the last event loop iteration.
         object.__setattr__(self, "bursts", PodBursts(self.clock, is_bulk_work_waiting))
         # With `replays=False`, the handler is not called for the pods that are cached already.
         self.informers.of(POD).subscribe(self.bursts.pod_changed, replays=False)
@@ -116,9 +116,9 @@ class ControllerContext:
     def lease_ns(self) -> int:
         """The longest lease that a node's agent may currently hold.
 
-        That is the configured time, plus an extension in a large cluster. An agent that reaches no master for
-        the length of its lease kills the pods that must never run twice at once, such as those of
-        StatefulSets, so that they can safely be replaced elsewhere.
+        That is the configured time, plus the extra time that the leader grants in a large cluster. An agent
+        that reaches no master for the length of its lease kills the pods that have the annotation
+        `orchestra.dev/at-most-one`, such as StatefulSet pods, so that they never overlap with replacements.
         """
         return self.settings.node_lease_ms * NS_PER_MS + self.liveness.lease_extension_ns
 
@@ -154,8 +154,9 @@ class Reconciler(Protocol[K]):
     def all_keys(self) -> Iterable[K]:
         """Returns the keys to reconcile when the controller starts.
 
-        A standby master calls this only once, before its pod informer has listed the pods. So keys that
-        depend on pods must also be queued by a handler, for a newly listed pod in any state.
+        A standby master (one that is not yet the leader) calls this while its pod cache is still empty, and
+        not again when it becomes the leader. So if some keys are derived from pods, the controller's pod
+        handler must queue them too, for every pod that is added to the cache, whatever its state.
         """
         ...
 

@@ -24,8 +24,8 @@ _KEPT_FIELDS: Final = {
     "PodCondition": ("type", "reason"),
     "ContainerStatus": ("name", "allocatedResources", "resources"),
 }
-# For each of these message types, the fields that an excerpt drops. Types in neither table are kept whole, so
-# Pod is listed to have the types of its fields reduced.
+# For each of these message types, the fields that an excerpt drops. A field whose type is in neither table is
+# kept whole, with everything inside it.
 _DROPPED_FIELDS: Final = {
     "Pod": (),
     "PodSpec": ("nodeName", "hostname"),
@@ -43,7 +43,7 @@ def _add_excerpt_type(message: Any, file: FileDescriptorProto) -> None:
         if not is_kept or field.name in _DROPPED_FIELDS.get(message.name, ()):
             continue
         copied = excerpt_type.field.add(name=field.name, number=field.number, type=field.type)
-        # Every field is declared as repeated, since that also preserves the value of a singular field.
+        # On the wire, a singular field is like a repeated one with one item, so all can be declared repeated.
         copied.label = FieldDescriptorProto.LABEL_REPEATED
         if field.message_type is None:
             continue

@@ -15,7 +15,8 @@ from orchestra.objects.cel.types import ERROR, CelType
 
 # The variable in which a macro collects its result. Expressions cannot name it.
 ACCUMULATOR: Final = "@result"
-# The loop variable of a fold over an empty list, whose only purpose is to bind a value to the accumulator.
+# A fold with this loop variable does not loop. It means "let the accumulator be `start` in `result`", which
+# macros such as `optMap` use to define a local variable.
 UNUSED_VARIABLE: Final = "#unused"
 
 

@@ -95,7 +95,7 @@ def check_structure(
 
 @cache
 def is_installed(library: str) -> bool:
-    """Whether a Python package is installed. If not, the command line leaves some checks to the server."""
+    """Whether a Python package is installed. A client may lack one, and then skips checks that need it."""
     return find_spec(library) is not None
 
 
@@ -252,7 +252,6 @@ def _alternatives(
             without_any_of.CopyFrom(items[0])
             without_any_of.ClearField("anyOf")
             items[0] = without_any_of
-        # This pairs each item with its path, such as `allOf[0]`.
         yield from with_paths(f"{path}.{keyword}", items)
     if "not" in keywords:
         yield f"{path}.not", keywords["not"]

@@ -83,7 +83,8 @@ class LookupCache:
     async def get_uncached(self, kind: Kind[ObjectT], name: str) -> ObjectT | None:
         """Reads a cluster-scoped object from the store, or returns None. It adds no precondition.
 
-        Use this to decide on a warning, because a retry of the write could not withdraw a wrong one.
+        Use this if the result decides whether the client gets a warning, such as "the IngressClass does not
+        exist". A warning based on an outdated cache entry would remain even after the write was retried.
         """
         kv = await self._store.get(kind.key("", name).encode())
         return self._decoder.decode(kind, kv) if kv else None

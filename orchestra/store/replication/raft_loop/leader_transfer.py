@@ -205,7 +205,7 @@ class LeaderTransferrer:
         if not leads:
             self._slow_disks.clear()
         elif self._writer.is_stalled:
-            # Without a majority the followers cannot elect a leader. Then this one stays, to serve reads.
+            # If the healthy followers are too few to elect a new leader, keep leading, so that reads work.
             if now >= self._retry_at and core.has_quorum_without_self:
                 self._retry_at = now + _RETRY_SECONDS
                 self._transfer(NO_NODE, "this member's disk is full, or hangs")

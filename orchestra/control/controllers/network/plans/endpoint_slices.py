@@ -4,10 +4,10 @@ These are pure functions, which the controller in `network.endpoint_slices` call
 `Steps` are generators that yield regularly, so that a large Service does not block the event loop. `finish`
 runs such a generator to its end, and returns its result.
 
-All endpoints of a slice have the same IP family and ports, which together are called the slice's *group*. A
-pod that shares its node's network may be assigned other host ports than it declares, so most slices of such
-pods hold a single pod. The node reports the assigned ports in the `ports` of each container's status, a field
-that Kubernetes does not have.
+All endpoints of a slice have the same IP family and ports, which together are called the slice's *group*.
+Unlike in Kubernetes, a node may choose a free port for a pod that shares the node's network. Such replicas
+listen on different ports, so most of their slices hold a single pod. The node reports the chosen ports in the
+`ports` of each container's status, a field that Kubernetes does not have.
 
 Source: Kubernetes' pkg/controller/endpointslice and staging/src/k8s.io/endpointslice.
 """
@@ -231,8 +231,8 @@ def _desired_endpoints(observed: EndpointsObserved) -> Steps[dict[_Group, dict[s
             ports = _ports(service, pod)
             pod_ips = (pod.status.podIP, *(each.ip for each in pod.status.podIPs[:]))
             family_by_address = {address: family_of(address) for address in dict.fromkeys(pod_ips)}
-            # A pod without an address in the Service's families is listed by its primary address. That is
-            # a pod on a node with only the other family, which node ports can still reach.
+            # A pod's node may lack the Service's IP family, such as an IPv4-only node for an IPv6 Service.
+            # The pod is then listed with its primary address, so that the Service's node ports can reach it.
             addresses = [each for each, family in family_by_address.items() if family in families]
             if not addresses:
                 addresses = [pod.status.podIP]
@@ -370,7 +370,6 @@ def _keep_in_place(
     emptied: list[discovery.EndpointSlice] = []
     unchanged: set[str] = set()
     for number, endpoint_slice in enumerate(existing, 1):
-        # Pause after every eight slices.
         if number % 8 == 0:
             yield
         group = _group_of(endpoint_slice)
