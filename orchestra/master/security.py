@@ -66,10 +66,10 @@ async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
     # `etcd_listen` is the address at which the embedded store serves etcd's API, if it does.
     addresses = [each for each in (settings.advertise, settings.listen, settings.etcd_listen) if each]
     hosts = [host_of(each) for each in addresses if not is_wildcard(each)]
-    # Collect the hosts for the serving certificate. The Service `kubernetes` lists the IP address behind a
-    # host name or a wildcard, so in those cases the certificate needs all addresses of the machine.
-    # `ip_problem` returns an error message for a text that is not an IP address. LOCAL_API_HOST is the
-    # loopback address at which pods reach a master that listens on 127.0.0.1.
+    # Collect the hosts for the serving certificate. Pods connect to a master by IP address. If the settings
+    # have a host name or a wildcard such as 0.0.0.0 instead, the certificate gets all of the machine's IPs.
+    # `ip_problem` returns an error message for a text that is not an IP address. A master on 127.0.0.1 also
+    # listens on LOCAL_API_HOST, a special address that pods route to their node.
     has_unknown_ip = any(map(is_wildcard, addresses)) or any(ip_problem(host.strip("[]")) for host in hosts)
     hosts += ("localhost", "127.0.0.1", "::1", LOCAL_API_HOST, os.uname().nodename, *settings.tls_names)
     if has_unknown_ip:
@@ -81,8 +81,9 @@ async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
 def _belongs_to_cluster(stored: pb.MasterKeys, settings: MasterSettings) -> bool:
     """Returns whether the existing key file of a master that seems new belongs to this cluster.
 
-    It does if it remains from an interrupted join, or if the store is an external etcd. It also does if the
-    data directory has a write-ahead log (WAL), which means that the embedded store is damaged and not new.
+    It does if an interrupted attempt to join this cluster has left the file behind, or if the store is an
+    external etcd. It also does if the data directory has a write-ahead log (WAL), which means that the
+    embedded store is damaged and not new.
     """
     if settings.join_string is not None:
         # The join string that the user gives to --join pins the public key of the cluster's authority.
@@ -134,8 +135,8 @@ async def start_access(
     encrypted_store = EncryptedStore(backend.store, keys)
     # The lambda selects the kinds whose field values must be kept out of the history.
     changes = ChangeRecorder(clock, lambda kind: kind is SECRET or encrypted_store.encrypts(kind))
-    # Admission plugins. The first group adds taints and finalizers for controllers, and the second has the
-    # plugins of API requests, such as NodeRestriction.
+    # Admission plugins. `controller_plugins` add a taint to new nodes and a finalizer to storage objects,
+    # which controllers later remove. `caller_plugins` are those for API requests, like NodeRestriction.
     plugins = (*controller_plugins(), *caller_plugins(gate, encrypted_store), changes)
     objects = ObjectStore(
         encrypted_store,

@@ -8,8 +8,10 @@ be of an older release of Orchestra. The other classes here are the arguments an
   late message about one run is never mistaken for a message about another.
 - A command is a program that is executed in a running container: a probe, a hook or `kubectl exec`.
 - A checkpoint is the agent's serialized state of one pod, from which a restarted agent continues.
-- The node's lease is the time until which the masters (the control plane servers) promise not to start its
-  pods elsewhere. Pods that must never run twice are "leased": they are killed when the lease expires.
+- The node's lease is the time until which the masters (the control plane servers) promise not to replace its
+  "leased" pods. Those have the annotation `orchestra.dev/at-most-one: "true"`, which is the default for a
+  StatefulSet's pods without local data. They are killed when the lease expires, so that a pod and its
+  replacement never run at the same time.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
@@ -84,7 +86,8 @@ class Security:
     # Whether the process inherits the agent's supplementary groups instead of getting its own. If the agent
     # is in a user namespace, their gids are not mapped there, so they can be inherited but not set.
     keeps_groups: bool = False
-    # Whether the container runs an image. The process then keeps its capabilities until exec, as under runc.
+    # Whether the container's root file system is an image, and not the node's files. Details such as the
+    # default seccomp filter depend on that.
     of_image: bool = False
     # The name of an AppArmor profile that is loaded in the kernel, or "" for none.
     apparmor: str = ""
@@ -107,8 +110,8 @@ class Root:
     #   "live"      the node's files without an overlay: read-only, and the node's changes show at once
     #   "programs"  only the node's paths in `shown`, read-only
     base: str = "node"
-    # The directories of the image's layers, the lowest first. With another base, the image holds only an
-    # application in /app, which is mounted among the node's files.
+    # The directories of the image's layers, the lowest first. A container whose `base` is not "image" may
+    # have an image too. Only that image's directory /app is used, and is mounted at /app.
     layers: tuple[str, ...] = ()
     # The image's VOLUMEs. Each becomes a mount that is removed with the container.
     image_volumes: tuple[str, ...] = ()
@@ -224,8 +227,8 @@ class Exit:
     signal: int
     started_ns: int
     exited_ns: int
-    # Why the program could not be run. Usually `Runtime.start` raises that error instead, so this is only
-    # set if the agent has restarted since that call.
+    # Why the program could not be run, or "". Usually `Runtime.start` raises that error instead. It is
+    # reported here if the agent has restarted during that call, so that no caller is left to receive it.
     message: str = ""
     # Whether a process of the container was killed because memory ran out.
     oom_killed: bool = False
@@ -363,8 +366,9 @@ class Runtime(Protocol):
     async def signal(self, container: str, number: int) -> None:
         """Sends the main process its stop signal. Does nothing if that process has ended.
 
-        The kernel drops a signal for which PID 1 has no handler. The runtime then kills the container before
-        its grace period is over, as soon as it has no other process but commands and programs that only wait.
+        The kernel drops a signal for which PID 1 has no handler, so such a container would not stop. The
+        runtime then kills it without waiting for the end of the grace period, as soon as PID 1 is its only
+        process. Commands (see the top of this file) and the programs `sleep` and `tail` do not count.
         """
         ...
 

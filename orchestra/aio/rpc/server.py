@@ -73,7 +73,8 @@ class RpcServer:
     tls: None for plain text only.
     guard: authenticates and authorizes every call. Its TLS settings replace `tls`.
     web: answers the HTTP requests that are not gRPC calls. The grpcio engine does not support it.
-    limit: wraps each method, outside of the guard's wrapper, to check requests before they are parsed.
+    limit: returns a method wrapped in a check that refuses oversized requests before they are parsed. A call
+        passes this check first, then `guard`, and then reaches the handler.
     """
 
     def __init__(
@@ -114,8 +115,8 @@ class RpcServer:
 
         A method with one response is a coroutine. A method that streams responses is an async generator,
         which is closed before the call ends. Both may return `bytes` instead of a message, and both receive
-        their requests as `bytes` if they are decorated with `services.with_encoded_requests`. `around` wraps
-        each method, inside the guard's wrapper.
+        their requests as `bytes` if they are decorated with `services.with_encoded_requests`. `around` is a
+        decorator for each method, whose code runs only after the guard has admitted the call.
         Raises: TypeError if the servicer lacks a method.
         """
         methods = []
@@ -172,7 +173,8 @@ class RpcServer:
         self._add_health_and_reflection()
         if self._guard is None:
             return self._make_server()
-        # Unless the guard admits all callers, it needs to know the connection (the origin) of each call.
+        # `needs_origin` gives each call access to its connection, for example to the client certificate. A
+        # guard that is "open" admits all callers, and does not need that.
         server = self._make_server(tls=self._guard.tls, needs_origin=not self._guard.is_open)
         # The guard's TLS settings can change while the server runs.
         self._guard.on_renewal(server.renew_tls)

@@ -92,6 +92,6 @@ def use_fast_imports() -> None:
     """Installs the shortcut. Only a program's entry point may call this."""
     # With -O or PYTHONPYCACHEPREFIX, the .pyc files have other paths.
     if not sys.flags.optimize and sys.pycache_prefix is None:
-        # This also precedes the finder of `orchestra.moved`, which resolves the module paths of earlier
-        # releases. Orchestra's own programs do not use those.
+        # This finder then runs before the one in `orchestra.moved`, which lets renamed modules be imported by
+        # their old names. That is harmless, because Orchestra's own programs use only the new names.
         sys.meta_path.insert(0, _OwnModuleFinder())

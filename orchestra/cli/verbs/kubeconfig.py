@@ -34,9 +34,10 @@ async def write_kubeconfig(session: Session) -> int:
     # This is a context of Orchestra's own configuration file, not of a kubeconfig.
     context_name, context = _context_in_use(session)
     name = options.name or (f"orchestra-{context_name}" if context_name else default_name(first_server))
-    # This records how the entries were generated. It is stored with them, so that they can be generated again
-    # when the cluster is deleted and created again.
+    # This is saved in the kubeconfig, so that Orchestra can renew the entries' credentials after the user has
+    # deleted and recreated the cluster.
     origin = Origin(
+        # A master on this machine that can be asked for the new credentials, if any.
         local_master=first_server if is_loopback(first_server) else "",
         # The context from which the credentials were taken, if any.
         context=context_name if context.token and context.token == credentials.token else "",

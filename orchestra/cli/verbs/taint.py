@@ -111,7 +111,7 @@ async def _taint(session: Session) -> int:
     # With -o, the nodes are printed only now, together.
     changes.finish()
     if error_lines:
-        # This error's lines are printed as they are.
+        # `Reported` makes the command fail, and print these lines without further formatting.
         raise Reported(error_lines)
     return 0
 

@@ -27,9 +27,9 @@ _MACHINE_ALPN: Final = bytes([len(MACHINE_PROTOCOL)]) + MACHINE_PROTOCOL.encode(
 def is_from_agent_or_master(first_bytes: bytes, is_secure: bool) -> bool:
     """Returns whether a connection looks like that of an agent or a master.
 
-    In a cluster without TLS (`is_secure` is False), every gRPC connection does. The result only chooses a
-    process, and each process authenticates every caller. So a substring search is enough, and the ClientHello
-    need not be parsed.
+    In a cluster without TLS (`is_secure` is False), the result is True for every gRPC connection. The result
+    only chooses a process, and each process authenticates every caller. So a substring search is enough, and
+    the ClientHello need not be parsed.
     """
     if first_bytes.startswith(_TLS):
         return _MACHINE_ALPN in first_bytes

@@ -26,7 +26,8 @@ def projected_bundles(pod: core.Pod) -> Iterator[core.ClusterTrustBundleProjecti
     # A slice is faster to iterate than the repeated field itself.
     for volume in pod.spec.volumes[:]:
         source = volume.volumeSource
-        # Nearly every pod has the ServiceAccount's token volume. Comparing is faster than reading its parts.
+        # A shortcut for speed: nearly every pod has the standard ServiceAccount token volume, which has no
+        # clusterTrustBundle.
         if source == token_volume.SOURCE:
             continue
         for part in source.projected.sources[:]:

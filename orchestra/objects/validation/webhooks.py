@@ -234,7 +234,7 @@ def _validate_rule_resources(errors: FieldErrors, resources: Sequence[str], path
         earlier.add(text)
     if "*/*" in earlier and len(resources) > 1:
         errors.invalid(path, list(resources), "if '*/*' is present, must not specify other resources")
-    # Kubernetes looks only at the last name without a subresource, and manifests rely on that.
+    # Like Kubernetes, this rejects ["*", "pods"] but accepts ["pods", "*"], which existing manifests rely on.
     without_subresource = [text for text in resources if text and "/" not in text]
     if "*" in earlier and without_subresource[-1] != "*":
         detail = "if '*' is present, must not specify other resources without subresources"

@@ -33,9 +33,12 @@ class Bookmark:
         return self._value
 
     def begin(self, orders: wire.Orders) -> None:
-        """Drops the bookmark while shared objects change, because the session may end in the middle."""
-        # A master of an older release sends no bookmarks at all, so the first batch always drops the
-        # bookmark.
+        """Clears the bookmark before a batch that changes shared objects, and so has a new bookmark.
+
+        If the session ends with the batch half applied, neither bookmark describes the node's objects.
+        """
+        # A master of an older release changes them without sending bookmarks. So a session's first batch
+        # clears the bookmark in any case.
         if self._is_first or orders.HasField("bookmark"):
             self._value = b""
             self._is_first = False
@@ -66,8 +69,7 @@ class SharedUpdateDecoder(Bookmark):
         self.begin(orders)
         if not any(order.packed for order in orders.orders):
             return orders
-        # The batch's own fields are kept. `synced` marks the end of the initial list of all objects, and
-        # `drain_delay_ms` is the extra time that a large cluster needs to stop routing to a deleted pod.
+        # Copy the batch's other fields, which only the caller interprets.
         expanded = wire.Orders(
             sequence=orders.sequence,
             synced=orders.synced,

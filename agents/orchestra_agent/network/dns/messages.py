@@ -215,8 +215,8 @@ def encode_reply(query: Message, answer: DnsAnswer, limit: int) -> bytes:
     buffer = _Buffer()
     buffer.append(bytes(HEADER_BYTES))
     query.raw_question.pack(buffer)
-    # Compress the records' names against the question, so that they have the letter case that the client
-    # chose.
+    # A record for the queried name then gets a compression pointer to the question, which follows the header.
+    # So its name has the same upper and lower case as in the client's query.
     buffer.names[query.question.name] = HEADER_BYTES
     limit -= 0 if query.edns is None else _OPT_BYTES
     header.q = 1

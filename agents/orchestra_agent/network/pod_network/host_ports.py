@@ -76,8 +76,8 @@ class PortReservations:
         self._terminating: set[HostPortKey] = set()
         # Completes when the next hostPort is removed. None until a caller waits for that.
         self._next_removal: asyncio.Future[None] | None = None
-        # Called with all hostPorts whenever they have changed. The agent listens on kube-proxy's ports (10249
-        # and, by default, 10256), and gives such a port up if a pod has it as a hostPort.
+        # Called with all hostPorts whenever they have changed. The agent also does kube-proxy's job, and uses
+        # this to stop listening on kube-proxy's health ports (such as 10256) when a pod needs one of them.
         self.on_host_ports_changed: Callable[[Iterable[HostPortKey]], None] = lambda host_ports: None
 
     def add_host_port(self, address: str, port: int, protocol: str, *, running: bool = False) -> None:

@@ -26,8 +26,8 @@ WAKE_REPEAT_S: Final = 1.0
 # The shortest interval between two Wake messages for one Service. It is below WAKE_REPEAT_S, because a
 # caller's timer may fire a little early.
 _WAKE_INTERVAL_MIN_S: Final = 0.9 * WAKE_REPEAT_S
-# A Service counts as having held traffic for this long after a call of `wake`, unless it gets a ready
-# endpoint.
+# Callers do not report that they have stopped holding a Service's traffic. That is assumed this long after
+# the last call of `wake`, or as soon as the Service has a ready endpoint.
 _HELD_S: Final = 2 * WAKE_REPEAT_S
 _SOURCES_TIMEOUT_S: Final = 5.0
 
@@ -45,7 +45,7 @@ class ServiceWaker:
         self._now = asyncio.get_running_loop().time
         self._sources: list[IdleSource] = []
         # For each Service that can scale to zero: when the agent first saw it, or last held traffic for it.
-        # No reported idle time reaches further back.
+        # The Service's reported idle time is at most the time that has passed since then.
         self._unused_since: dict[str, float] = {}
         # When Wake was last sent, for the Services that have had no ready endpoint since. Every key is also
         # in `_unused_since`.

@@ -43,7 +43,7 @@ _KEY_BY_ATTRIBUTE: Mapping[str, str] = MappingProxyType({
     "probe_forces_restart": "must_restart",
     "resize_condition": "resize",
     "restart_at_ns": "again_at_ns",
-    # The marker exempts this key, which releases already store, from the project's check of wording.
+    # The comment "released name" makes the project's linter accept this word, which it otherwise bans.
     "restart_requested": "anew",  # released name
     "run_began_ns": "attempt_ns",
     "sandbox_error": "opening_message",

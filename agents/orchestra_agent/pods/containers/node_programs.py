@@ -28,8 +28,8 @@ _IN_ETC: Final = (
     "pki/tls/cert.pem", "pki/tls/certs", "pki/tls/openssl.cnf", "protocols", "python3", "python3.*",
     "services", "shells", "ssl/cert.pem", "ssl/certs", "ssl/openssl.cnf", "terminfo", "timezone",
 )  # fmt: skip
-# Only these parts of a Python installation, because a virtual environment may have been created directly in a
-# home directory or a project's directory.
+# The visible entries of a Python installation's directory. The rest is hidden, because a virtual environment
+# may share its directory with private files, as after `python -m venv ~`.
 _BELOW_PYTHON: Final = ("bin", "lib", "lib64", "pyvenv.cfg")
 
 

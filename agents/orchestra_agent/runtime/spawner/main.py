@@ -1,8 +1,8 @@
 """The entry point of the spawner, the parent process of all containers on a node, like containerd's shim.
 
 It outlives the agent (Orchestra's kubelet), whose requests it serves on a socket. `runtime.launcher` builds
-the command line. At an upgrade, the older spawner executes this program in its own process, and passes on its
-state (see `reexec`).
+the command line. At an upgrade, the running spawner replaces itself with this program by execve(2), and
+passes on its state (see `reexec`).
 """
 
 # Older agents and spawners run `main` from this path, so its name and its arguments must not change.
@@ -56,7 +56,7 @@ def main(arguments: list[str]) -> int:
         if not why_no_namespaces:
             # The spawner enters a mount namespace of its own, so that its mounts do not appear on the host.
             namespaces.enter_own()
-            # This prepares what the root file systems of all containers share.
+            # This mounts a tmpfs and creates the directories from which containers' roots are later built.
             node_rootfs = NodeRootfs.make(directory, programs=paths[:3], hidden=paths[3:])
         # The forker starts the containers' processes, and owns their PID namespaces and cgroups.
         forker = Forker(int(node_tag), node_rootfs, directory).open()
@@ -72,7 +72,8 @@ def main(arguments: list[str]) -> int:
             return 0
         # An isolated spawner has its own mount namespace, and gives namespaces to its containers.
         if spawner.is_isolated:
-            # Runs the interpreter from a read-only mount, so that no container can overwrite it.
+            # If a container could overwrite the Python binary (CVE-2019-5736), this mounts it read-only and
+            # executes the same command line again.
             own_program.protect(has_own_mounts=True)
         for fd in open_descriptors():
             os.set_inheritable(fd, False)

@@ -120,8 +120,8 @@ class HttpConnection:
             async for piece in pieces:
                 body += piece
                 if len(body) > _LARGE_BYTES:
-                    # A large body grows the heap. In a few seconds, this collects the process's young garbage
-                    # and, unless the heap is huge, returns the free pages to the operating system.
+                    # A large body grows the heap, so schedule a garbage collection and a release of free
+                    # memory to the operating system.
                     release_memory_soon()
                     async with large_reads:
                         try:

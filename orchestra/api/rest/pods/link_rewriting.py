@@ -44,7 +44,7 @@ _VALUE_END: Final = {b'"': re.compile(b'"'), b"'": re.compile(b"'")}
 _UNQUOTED_VALUE_END: Final = re.compile(rb"(?=[\s>])")
 # The optional scheme and the host of a URL. Group 1 is the host with its port.
 _ORIGIN: Final = re.compile(rb"(?:[a-zA-Z][a-zA-Z0-9+.-]{0,15}:)?//([^/?#]{0,300})")
-# If a search finds nothing, a match that the next chunk completes can begin only within this many last bytes.
+# A marker such as "</textarea" or "-->" may be split between two chunks. None is longer than this.
 _TAIL_BYTES: Final = 12
 
 

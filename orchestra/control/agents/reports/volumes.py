@@ -7,9 +7,10 @@ A node *holds* a volume if the volume's data, or a copy, is on its disk. `volume
 node on which pods use the volume. An agent reports that it has *provided* the volume (created its folder at
 the requested size), that it has erased it, or why it has failed.
 
-An agent can change nothing else in a volume, with one exception. It saves the PersistentVolume object on its
-disk, as its *record* of the volume. After the store was restored from a backup, that record may be newer than
-the stored object, and the agent may report it in `VolumeReport.held` (see `volume_recovery.py`).
+The agent also saves each PersistentVolume object on its disk, as its *record* of the volume. After the store
+was restored from a backup, that record may be newer than the stored object. The agent then sends the record
+in `VolumeReport.held`, and the volume is updated or recreated from it (see `volume_recovery.py`). Only such a
+report can change more than a volume's annotations.
 """
 
 import asyncio
@@ -35,7 +36,8 @@ from orchestra.store.objects.worker_pool import run_workers, sleep_with_replacem
 log = get_logger("agents")
 
 _FAILURE_CHARS_MAX: Final = 1000
-# A report with `held` may name any volume, so it is dropped while this many reports are queued.
+# A report with a record (`held`) is accepted even for a volume that is not in the store. To bound the queue,
+# it is dropped if this many reports are already waiting.
 _HELD_MAX: Final = 4096
 
 

@@ -35,8 +35,9 @@ class Propose:
 class ProposeRefused:
     """The leader has not appended these commands, and the sender should resend them shortly.
 
-    A member that does not lead the term of a Propose does not answer, because the Propose may be a resend of
-    commands that were appended. The sender learns the outcome when it applies an entry of a later term.
+    Only the leader of the Propose's term sends this. A member that is not, or no longer, that leader ignores
+    the Propose, because it cannot rule out that an earlier copy was appended. The sender then waits until it
+    applies an entry of a later term. By then, each command has either been applied or is permanently lost.
     """
 
     frm: int

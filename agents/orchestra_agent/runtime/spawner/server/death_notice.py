@@ -26,7 +26,8 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
     from typing import ClassVar, Self
 
-# The wait before the call. When a machine goes down, the spawner may outlive the agent by some milliseconds.
+# The wait before the call. When the whole machine goes down, the agent may die a few milliseconds before the
+# spawner, which must not report in that moment that the containers keep running.
 _DELAY_S = 0.02
 # The timeouts for connecting, and for the answer to a call that is not held open.
 _CONNECT_S = 1.0
@@ -49,8 +50,8 @@ _GO_AWAY = 7
 class DeathNotice(Serializable):
     """The call that the spawner makes to a master when the agent has died, and the process that makes it."""
 
-    # At an upgrade, the spawner passes its `Serializable` objects to its new version. These are the names
-    # under which this class and some of its attributes are stored for that.
+    # At an upgrade, the spawner serializes this object for its new version. The serialized form keeps the
+    # names that earlier releases used: "Will" for the class, "words" for the attribute `call`, and so on.
     STATE_NAME = "Will"
     STATE_FIELDS: ClassVar = {"call": "words", "hold_s": "stays_s", "sender": "speaker"}
 

@@ -51,7 +51,8 @@ def is_within(address: Address, spans: Iterable[Span]) -> bool:
 def has_foreign_ingress(service: core.Service, own_spans: Sequence[Span]) -> bool:
     """Whether another controller has given the Service a host name, or an address outside `own_spans`.
 
-    `own_spans` are those of the current pool and of the former pool, whose addresses Services may still have.
+    `own_spans` are the spans of the pool. After the flag has changed, they also include the previous spans,
+    because Services may still have addresses from those.
     """
     addresses = ingress_addresses(service)
     if len(addresses) < len(service.status.loadBalancer.ingress):

@@ -153,20 +153,20 @@ class Planner:
             if class_ref in self.classes:
                 plan = plan_gateway(resource, self.classes[class_ref], inputs, self._ports, self.gateways)
         if before and plan and before.age != plan.age:
-            # `age` has the creation time, so the Gateway was deleted and created again. The older Gateway
-            # wins a conflict over the nodes' ports, so others may win now. Withdrawing this one's facts about
-            # those ports makes their plans outdated.
+            # `age` contains the creation time, so the Gateway was deleted and recreated. Of two Gateways that
+            # conflict on a port of the nodes, the older one gets the port, so this one may now lose it.
+            # Removing its facts makes the conflicting Gateways' plans outdated.
             self._set_provided(ref, ())
         if (before and before.listeners) != (plan and plan.listeners):
             # The routes that refer to this Gateway depend on its listeners.
             self.invalidate_dependents(ref)
-        # The keys of `plan.fronts` are the Gateway's ports. `keep_only` frees the proxy ports of any that it
-        # no longer has, and returns whether it freed one. If so, retry the Gateways that wait for a free one.
+        # The keys of `plan.fronts` are the Gateway's port numbers, each of which was allocated a port on the
+        # nodes' proxies. Free the allocations of removed ports, and retry the Gateways that wait for one.
         if self._ports.keep_only(ref, plan.fronts if plan else ()):
             self.invalidate_dependents(FREE_PORT_FACT)
         if plan is None:
             self.gateways.pop(ref, None)
-            # These are the names of the table's entries from `routes_of_gateway`.
+            # Remove the route table entries that an earlier plan of this Gateway has added.
             for source in table_source_names(ref):
                 self._table.remove(source)
             return ()
