@@ -23,8 +23,8 @@ METADATA_BYTES_MAX: Final = 256 * 1024
 # Concurrent streams on one connection, and calls on all connections of a server.
 STREAMS_PER_CONNECTION_MAX: Final = 4096
 CALLS_MAX: Final = 16_384
-# The connections of a server. Each node's agent needs one. If the agent dies, the parent process of the
-# node's containers opens a second one, to tell the master that the pods still run.
+# The connections of a server. Each node's agent needs one. If an agent dies, a helper process on its node
+# opens another one, to tell the master that the node's pods still run.
 CONNECTIONS_MAX: Final = 16_384
 
 # The client's default deadline of a unary call.
@@ -77,8 +77,8 @@ class Keepalive(NamedTuple):
 
 # For both sides of a session. It detects within 3 s a machine that has died or was cut off.
 SESSION_KEEPALIVE: Final = Keepalive(interval_ms=1000, timeout_ms=2000, without_calls=True)
-# For the agent's side. The agent applies a shorter connect timeout of its own, which depends on the cluster's
-# size.
+# For the agent's side. `connect_ms` is only an upper bound: the agent also limits each attempt to connect
+# with a timeout that it computes itself.
 AGENT_KEEPALIVE: Final = SESSION_KEEPALIVE._replace(connect_ms=60_000)
 # For sessions in the largest clusters, and for connections that relay them. It detects a dead peer in 10 s.
 LARGE_CLUSTER_KEEPALIVE: Final = Keepalive(interval_ms=4000, timeout_ms=5000, without_calls=True)
@@ -97,7 +97,7 @@ USER_KEEPALIVE: Final = Keepalive(5000, 35_000, without_calls=True, allows_pause
 # master.
 FAILOVER_KEEPALIVE: Final = Keepalive(interval_ms=2000, timeout_ms=1500, without_calls=False)
 
-# An ALPN protocol name that no server selects. A client with a certificate of the cluster offers it in
-# addition to h2. A master that runs as several processes finds it in the TLS ClientHello, and passes the
+# An ALPN protocol name that agents and masters offer in addition to h2. It is only a hint, and no server
+# selects it. A master that runs as several processes looks for it in the TLS ClientHello, and passes such a
 # connection directly to the process that runs the controllers and the sessions.
 MACHINE_PROTOCOL: Final = "orchestra-machine"

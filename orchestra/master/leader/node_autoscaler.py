@@ -38,6 +38,6 @@ def create_node_autoscaler(
     # `shapes` are the types of machine that the program can create. `idle_seconds` is how long a node has to
     # be unneeded before it is drained.
     provider = Provider(run, settings.shapes, settings.idle_seconds, settings.timeout_seconds)
-    # The controllers' `context` has what they all share, such as the object store and the informers. The
-    # scheduler's `space` tracks the nodes' disk space for new volumes.
+    # `context` has what all controllers share, such as the object store and the informers. `space` tracks
+    # each node's free disk space, which decides whether a pod's new volumes fit on that node.
     return NodeAutoscaler(plane.controllers.context, plane.scheduler.space, provider, is_master)

@@ -80,6 +80,7 @@ REVIEW_DOCS: Mapping[str, Mapping[str, str]] = {
     "SelfSubjectAccessReviewSpec": {"": "A request of the caller.", **_REQUEST_ATTRIBUTES},
     "ResourceAttributes": {
         "": "A request about a resource.",
+        # A node may list pods only with a selector that sets spec.nodeName to its own name.
         "fieldSelector": "The request's field selector. It matters for a node that lists its pods.",
         "group": "The resource's API group, or * for all.",
         "labelSelector": "The request's label selector. Authorization ignores it.",
@@ -115,6 +116,7 @@ REVIEW_DOCS: Mapping[str, Mapping[str, str]] = {
     "SubjectRulesReviewStatus": {
         "": "The rules of the caller's roles.",
         "evaluationError": "Why some rules could not be listed.",
+        # A node's permissions follow from the pods that run on it, so RBAC rules cannot list them.
         "incomplete": "Whether the caller may have more permissions than the rules show, as a node does.",
         "nonResourceRules": "The rules for non-resource URLs.",
         "resourceRules": "The rules for API resources.",

@@ -19,8 +19,9 @@ FROM_FILE: Final = "file"
 MIRROR: Final = "kubernetes.io/config.mirror"
 # The UID prefix of the ingress proxy's pods. No pod from the API or from a file has such a UID.
 PROXY_UID: Final = "proxy"
-# The name prefixes of those pods: the proxy itself, and a relay that passes connections from the host's
-# network to it. The relay runs only on a node whose agent is not root and whose pods have their own network.
+# The name prefixes of those pods. PROXY is the proxy itself. If the agent is not root and pods are in a
+# separate network namespace, the proxy cannot listen on the host's ports. A RELAY pod then listens on them,
+# and forwards the connections to the proxy.
 PROXY = "orchestra-proxy"
 RELAY = "orchestra-relay"
 _NAME_MAX: Final = 253

@@ -35,5 +35,5 @@ def property_path(path: str, name: str) -> str:
 
 
 def _truncate(key: str) -> str:
-    # Keep the key's class: a subclass of str marks a map key, which is printed in brackets.
+    # Keep the key's type: the str subclass MapKey makes a path print it as `[key]` instead of `.key`.
     return key if len(key) <= _STEP_LENGTH_MAX else type(key)(key[:_STEP_LENGTH_MAX] + "…")

@@ -18,7 +18,7 @@ DOCS = {
 
 
 class ClusterRoleBindingStrategy(role_binding.RoleBindingStrategy):
-    """The strategy for RoleBindings, with the documentation of the cluster-scoped kind."""
+    """The strategy for ClusterRoleBindings. It inherits its validation and printing from RoleBindings."""
 
     # An update of a ClusterRoleBinding that does not exist creates it.
     allows_create_on_update = True

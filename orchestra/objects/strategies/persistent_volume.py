@@ -161,8 +161,8 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
             errors.with_kubernetes_path("spec.volumeMode", "volumeMode").immutable(
                 "spec.volumeMode", new.spec.volumeMode
             )
-        # Unlike in Kubernetes, a volume that Orchestra has provisioned on one node may move to another node.
-        # `node_of` returns that node, and "" for any other volume.
+        # `node_of` returns the node that stores a local volume of Orchestra's built-in provisioner, and ""
+        # for any other volume. Unlike in Kubernetes, such a volume's nodeAffinity may change to another node.
         may_move = node_of(old) and node_of(new)
         if (
             old.spec.HasField("nodeAffinity")
@@ -245,9 +245,8 @@ def _validate_source(errors: FieldErrors, spec: storage.PersistentVolumeSpec) ->
     from orchestra.objects.validation.volume_sources import validate_source
 
     source = spec.persistentVolumeSource
-    # Orchestra 0.4.0 could use a PersistentVolume even with an invalid source, so the checks of the
-    # source that were added since then are lenient. `validate_source` returns the name of the source's
-    # field that is set.
+    # The release 0.4.0 of Orchestra accepted more sources. With `ran_in_0_4`, the checks that were added
+    # since then report to `errors.lenient`. `validate_source` returns the type of the source, such as "nfs".
     if validate_source(errors, source, "spec", ran_in_0_4=True) == "csi":
         errors.require_fields("spec.csi", source.csi, "volumeHandle")
     if source.HasField("local") and not spec.nodeAffinity.required.nodeSelectorTerms:

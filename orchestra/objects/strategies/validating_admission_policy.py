@@ -60,8 +60,7 @@ class PolicyStrategy(Strategy[Policy]):
     """The strategy for ValidatingAdmissionPolicies."""
 
     update_requires_resource_version = True
-    # A write of the `status` subresource updates no field of the metadata. This setting applies to
-    # Kubernetes' REST API, and not to Orchestra's own gRPC API or its controllers.
+    # A write of the `status` subresource through Kubernetes' REST API updates no field of the metadata.
     metadata_writable_via_status = ()
     columns = ("NAME", "VALIDATIONS", "PARAMKIND", "AGE")
     docs = ADMISSION_DOCS

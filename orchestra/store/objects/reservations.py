@@ -25,8 +25,8 @@ class Reservation:
 
     key: bytes
     value: bytes
-    # Builds the user's error from the key as the other write has set it. If this is None, as for a port that
-    # was chosen automatically or for a quota's usage, the write is retried with new reservations.
+    # Builds the user's error if the key is taken. Its argument is the stored key and value. If this is None,
+    # as for an automatically chosen port or a quota's usage, the write is retried with new reservations.
     conflict_error: Callable[[KeyValue], Invalid] | None = None
     # The mod revision that the key must have, or 0 if it must not exist.
     revision: int = 0

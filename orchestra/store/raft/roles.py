@@ -26,8 +26,8 @@ def restart_election_timer(state: RaftState) -> None:
     ticks = state.settings.election_ticks
     state.election_elapsed = 0
     state.election_timeout = ticks + state.rng.randrange(ticks)
-    # Cancel the countdown by which a follower that has lost the leader's connection would start an election
-    # before its timeout.
+    # A follower whose connection from the leader breaks schedules an "early election", so that it need not
+    # wait for its timeout. This cancels it.
     state.early_election_ticks = 0
     if state.fast_elections_left:
         state.fast_timeouts_started += 1
@@ -46,11 +46,11 @@ def _reset(state: RaftState, term: int, leader: int) -> None:
         # The index up to which this log is known to match the leader's. A new term has another leader.
         state.received = 0
     if state.is_leader or state.leader != leader:
-        # Pending linearizable reads are answered without an index, so that their callers retry them.
+        # Pending linearizable reads (ReadIndex requests) fail, and their callers retry them.
         abandon_reads(state)
     state.leader = leader
     state.votes = {}
-    # Like `votes`, but without pre-votes, and kept when a candidate times out and begins a pre-vote.
+    # The real votes (not pre-votes) on this member's candidacy. `become_pre_candidate` preserves them.
     state.candidacy_votes = {}
     state.followers = {}
     # Members that were removed from the group, but may not know it yet.

@@ -39,7 +39,7 @@ def make_opaque(path: bytes) -> None:
         try:
             os.setxattr(path, _TRUSTED_OPAQUE_XATTR, b"y")
         except PermissionError:
-            # The agent (this process) then mounts its overlays with userxattr, which reads user.* attributes.
+            # Setting trusted.* needs CAP_SYS_ADMIN. An overlay mounted with `userxattr` reads user.* instead.
             os.setxattr(path, _USER_OPAQUE_XATTR, b"y")
     except OSError as error:
         raise _with_advice(error) from None

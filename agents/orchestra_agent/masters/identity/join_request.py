@@ -65,8 +65,8 @@ def _join(arguments: JoinArguments) -> None:
     finally:
         # `only_own_master` is set for a node that has joined before and now has no join string, so that
         # nothing authenticates the master. The master must then run on this machine, as root or as the
-        # agent's user. The socket's owner is checked after the call, whatever its result, because only then
-        # has the master certainly accepted the connection. Until then the socket's inode is 0.
+        # agent's user. The owner of the master's socket is checked after the call, whatever its result,
+        # because the kernel reports the inode 0 for a socket until a process has called accept() for it.
         owner = peer_socket_owner(*channel.socket_addresses) if arguments.only_own_master else None
         channel.close()
         if arguments.only_own_master and (
@@ -74,8 +74,8 @@ def _join(arguments: JoinArguments) -> None:
         ):
             raise BlockingCallError("another user's program, or none, answers there")
     # `next_key` is the key that has just been certified. It now becomes the node's key. The file `state`
-    # holds the JoinState. Its `joined_by` is the token's id, or else the masters' addresses. If that value
-    # changes later, the node joins again.
+    # holds the JoinState. `joined_by` is the join token's id, or the masters' addresses if there is no token.
+    # It is stored so that the agent can tell later that the user has given it a new token.
     files.state.unlink(missing_ok=True)
     files.write(files.key, files.next_key.read_bytes())
     files.save(
@@ -87,9 +87,10 @@ def _join(arguments: JoinArguments) -> None:
 
 def main() -> JoinExitCode:
     """Joins as standard input specifies, prints the reason for a failure, and returns the exit code."""
-    # A master lets local processes of its own user in without credentials. The agent must be an exception,
-    # because it relays other programs' connections, so it tags itself by lowering its RLIMIT_LOCKS. This
-    # process has inherited that limit, and raises it again so that a local master trusts it.
+    # A master requires no credentials from a local process of its own Unix user, unless that process has
+    # lowered its RLIMIT_LOCKS, which serves only as a marker. The agent sets the marker, because it relays
+    # other programs' connections, which must not get that access. This subprocess has inherited the marker,
+    # and removes it so that it can join without credentials.
     tag_as_relay(False)
     try:
         _join(JoinArguments(*json.load(sys.stdin)))

@@ -176,8 +176,8 @@ class ProxiedConnection:
         # The endpoint for which the balancer counts this connection as active; None before `_join` and after
         # the backend has closed.
         self._address: Address | None = None
-        # The endpoint for which the balancer counts this connection as unanswered: from the start of a
-        # connection attempt until the endpoint's first byte.
+        # The endpoint from the start of a connection attempt until its first byte arrives; otherwise None.
+        # The balancer counts such connections, because stopping the endpoint would lose them.
         self._unanswered: Address | None = None
         # The task that finds an endpoint. It stays None if the proxy has refused the connection.
         self._task: asyncio.Task[None] | None = None
@@ -230,9 +230,9 @@ class ProxiedConnection:
             if address is None:
                 # There is no endpoint, or none accepts. A restarting program may accept again without any
                 # change to the EndpointSlices, so all endpoints are retried after a pause.
-                # `may_be_asleep` means that the Service can scale to zero, and that the agent has only its
-                # saved copy from the node's disk, which the control plane has not confirmed yet. The Service
-                # may have been scaled to zero since, so the client waits for up to HOLD_SECONDS.
+                # `may_be_asleep` means that the Service may be scaled to zero without this node knowing: the
+                # agent has loaded the Services from its disk, and has not heard from the control plane yet.
+                # The client then waits for an endpoint for up to HOLD_SECONDS.
                 if self._balancer.may_be_asleep and now < accepted_at + HOLD_SECONDS:
                     started_at = now
                 wait_s = min(started_at + max_wait_s - now, _RETRY_S if tried else _WAIT_FOR_ENDPOINT_S)

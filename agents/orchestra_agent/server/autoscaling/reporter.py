@@ -1,8 +1,8 @@
 """The loop that samples the CPU and memory usage (the *load*) of a node's autoscaled pods, and reports it.
 
-The reports go to the master: the control plane server that runs the controllers. It sends the list of pods
-that HorizontalPodAutoscalers target, the *followed* pods. `sampler.py` reads their usage counters, and the
-`LoadWatch` keeps the recent samples and decides what to report.
+The reports go to the master: the control plane server that runs the controllers. The master sends the list of
+pods that HorizontalPodAutoscalers target, the *followed* pods. `sampler.py` reads their usage counters, and
+the `LoadWatch` keeps the recent samples and decides what to report.
 """
 
 import asyncio
@@ -53,7 +53,8 @@ class LoadReporter:
         while True:
             await self._followed.wait()
             if not (uids := self._watch.uids):
-                # One last sample of no pods is still taken, so that the sampler closes its files.
+                # `sample` is still called once with the empty list, so that it closes the cgroup files that
+                # it has kept open for earlier pods.
                 self._followed.clear()
             samples = await self._sampler.sample(uids)
             # `step` adds the samples, and returns the pods to report without waiting for a query: those that

@@ -37,8 +37,8 @@ class Outbound:
         # The first arguments of `ConnectionPools`.
         self._parts = objects, pod_streams, leader_changed
         self._pools: ConnectionPools | None = None
-        # Returns the client certificate for aggregated servers, like Kubernetes' front-proxy certificate. A
-        # master that has the cluster's private keys sets this before it serves.
+        # Returns the client certificate for aggregated servers (Kubernetes' front-proxy certificate), or None
+        # if there is none. The master's startup code replaces this default.
         self.front_proxy: Callable[[], Tls | None] = lambda: None
 
     async def pools(self) -> "ConnectionPools":

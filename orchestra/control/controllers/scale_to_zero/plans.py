@@ -5,8 +5,8 @@ back. A *survey* asks all nodes how long the workload's Services have been idle.
 steps:
 
 1. A survey finds that the Services have been idle long enough.
-2. The workload's endpoints are *withdrawn*: they are marked as not ready while the pods keep running, so that
-   the nodes hold new connections.
+2. The workload's endpoints are *withdrawn*: they are marked as not ready while the pods keep running. The
+   nodes then *hold* new connections: they keep them waiting until an endpoint is ready again.
 3. A second survey confirms that no connection has arrived in between.
 4. The workload is scaled to zero.
 
@@ -60,8 +60,8 @@ class SurveyResult:
 class SleepState:
     """The state of a workload that one plan passes to the next. It is only in the leader's memory."""
 
-    # The earliest time since which the workload can have been ready and idle. While it sleeps, the time at
-    # which it was scaled to zero.
+    # The start of the current idle period: it is moved forward whenever the workload is found in use or not
+    # ready. While the workload sleeps, the time at which it was scaled to zero.
     idle_since_ns: int
     # How many consecutive surveys have found it idle. Its endpoints are withdrawn while this is above 0.
     idle_surveys: int = 0
@@ -86,7 +86,8 @@ class SleepObserved:
     is_reachable: bool = True
     # The Services that select some of its pods but not its template, and so could not wake it.
     partial_services: Sequence[str] = ()
-    # The admission webhooks that it serves itself, and that would have to admit its wake.
+    # The admission webhooks that run in its own pods and match the writes that scale it up. With no pod to
+    # answer them, it could not wake.
     webhooks: Sequence[str] = ()
     # The ready nodes whose agent (Orchestra's kubelet and kube-proxy) is of a version that cannot hold
     # connections.

@@ -107,8 +107,8 @@ class ReplicasReconciler:
             reason = "FailedCreate" if plan.actions.create else "FailedDelete"
             failure = ReplicaFailure(reason, str(changes.error))
         elif state.round and not plan.complete:
-            # Replacements have been delayed at least once (`round` counts the back-off periods), and the
-            # owner still lacks ready pods. `state.cause` says why the most recent pod has ended.
+            # `state.round` is the number of back-off delays so far. So replacements have been delayed, and
+            # the owner still lacks ready pods. `state.cause` says why the most recent pod has ended.
             failure = ReplicaFailure(backoff.REASON, backoff.message_of(state.cause))
         await self._write_status(owner, plan, changes, failure, now_ns)
         if changes.error is not None:
@@ -187,8 +187,8 @@ class ReplicasReconciler:
         status = replica_sets.status(owner, active, terminating, failure, self._clock.wall_ns())
         key = key_of(owner)
         is_changed = status != owner.status
-        # `plan.complete` means that all desired pods exist and are ready, which is never reported late. If
-        # the throttle refuses a write, it queues the key again when the write is allowed.
+        # Once all desired pods exist and are ready (`plan.complete`), the status is written at once. If the
+        # throttle refuses a write, it queues the key again when the write is allowed.
         if (
             is_changed
             and not plan.complete

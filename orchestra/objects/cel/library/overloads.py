@@ -3,8 +3,9 @@
 Each module has a tuple `OVERLOADS`, built with `function` and `method`. Their arguments are the CEL name, the
 parameter types, the result type, the Python implementation, and optionally a function that computes the cost.
 
-An implementation's first argument, `run`, is the state of the evaluation. Besides Kubernetes' "cost", it
-limits "work", our own measure of time and memory (see `cel/budget.py`).
+An implementation's first argument, `run`, is the state of the evaluation. It has two budgets, and exceeding
+either aborts the evaluation. "Cost" is Kubernetes' CEL cost. "Work" is Orchestra's own estimate of the time
+and memory that are used (see `cel/budget.py`).
 """
 
 from collections.abc import Callable, Sequence
@@ -14,8 +15,8 @@ from orchestra.base.records import dataclass
 from orchestra.objects.cel.budget import EvalLimitReached, EvalRun
 from orchestra.objects.cel.types import CelType
 
-# An implementation. It takes the EvalRun and the CEL arguments, and may raise EvalError. It must charge work
-# before it uses much time or memory.
+# An implementation. It takes the EvalRun and the CEL arguments, and may raise EvalError. Before it uses much
+# time or memory, it must deduct that from the work budget, for example with `run.charge_work`.
 Function = Callable[..., Any]
 # Takes the CEL arguments, and returns the cost of the call.
 Cost = Callable[..., int]

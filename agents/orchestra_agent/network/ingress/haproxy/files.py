@@ -4,22 +4,26 @@ The agent (Orchestra's daemon on each node) runs this proxy to serve the routes,
 Ingresses and of the Gateway API. `ProxyState` is the agent's record of what the configuration contains.
 `folder.py` writes the result; this module does no I/O. All paths are relative to the folder of these files.
 
-There is one frontend for each front, which is a listening port of the routes. A variable `front` holds that
-frontend's name. Routing is mostly done by look-ups in routes.map, which store their result in the variable
-txn.to. A path with further conditions, such as on headers, leads to a chain, a list of rules in the frontend.
-A request whose look-up leads straight to a backend passes only the first few rules of its frontend, up to an
-`allow`.
+A "front" is a port on which routes are served. Each has one HAProxy frontend, and a variable `front` holds
+that frontend's name. Routing is mostly done by look-ups in routes.map, which store their result in the
+variable txn.to. A path with further conditions, such as on headers, leads to a "chain", a list of rules in
+the frontend. A request whose look-up leads straight to a backend passes only the first few rules of its
+frontend, up to an `allow`.
 
-Host names are searched in levels, which are ascending numbers: EXACT for exact names, ONE_LABEL for wildcards
-that match one label, then wildcards that match any number of labels, and ALL_NAMES for any name. The level of
-the third kind is ALL_NAMES minus the number of labels in its suffix, so that longer suffixes come first.
+A request's host name is looked up in several "levels", from the most specific to the least. A level is a
+number, and lower ones come first:
+
+- EXACT: exact names.
+- ONE_LABEL: wildcards whose `*` matches one DNS label.
+- ALL_NAMES - N: wildcards whose `*` matches any number of labels, followed by N labels (2 for *.example.com).
+- ALL_NAMES: routes for any host name.
 
 The first characters of txn.to give its type: `b` for a backend, `/w` for a random choice among backends by
 their weights, and `/c` for a chain. `hosts.py` explains the map's entries.
 
-A backend's "key" is `b` and a hash of its definition, and does not change. Its name in the configuration is
-that key, unless it was added while HAProxy ran: it then has the name of the unused, spare backend that it has
-taken over. The values in the map have the name. Any other "key" here is that of a map entry or a dict.
+A running HAProxy cannot add backends, so the configuration declares unused "spare" ones for later routes. The
+agent identifies a backend by its "key": `b` and a hash of its definition. The configuration and the map refer
+to it by its name, which is that key, or the spare's name if the backend has taken over a spare.
 """
 
 from collections.abc import Iterator
@@ -60,10 +64,11 @@ MASTER_SOCKET: Final = "unix@../sockets/master"
 STAMP_KEY: Final = "/stamp"
 # The limit on worker processes from before a reload that are still finishing their requests.
 OLD_WORKERS_MAX: Final = 16
-# A backend that leads back to a proxy would use up all connections. So a request that has already passed a
-# proxy (it has the header x-real-ip) gets one more of these headers, and is refused if it has too many. An
-# old worker adds none, because for a moment after a reload it may itself accept the requests that it passes
-# on to the newest worker.
+# A backend that leads back to a proxy would cause a loop that uses up all connections. So each time that a
+# request returns to a proxy (it has x-real-ip already), a _HOP_HEADER is added, and more than _HOPS_MAX are
+# refused. A worker from before a reload adds none. It passes requests to the newest worker through a socket
+# on which it briefly still listens itself, so a request may return to it several times without such a
+# backend.
 _HOP_HEADER = "x-orchestra-hop"
 _HOPS_MAX = 10
 # The request's host name, in lower case and without a port or a final dot.
@@ -75,8 +80,8 @@ _LOG_FORMAT: Final = (
 
 def render_files(state: ProxyState, stamp: str, version: Version) -> dict[str, str]:
     """Returns the content of each file, by its name."""
-    # Leftovers are entries of removed chains and weighted choices. They stay until the next change, because a
-    # request may have read an entry that refers to one, and not yet have looked it up.
+    # `leftovers` are the map entries of removed chains and weighted choices. They stay until the routes next
+    # change, because a request that is between two look-ups may still need one.
     entries = {STAMP_KEY: stamp} | state.entries | state.leftovers
     contents = {
         CONFIGURATION: "".join(_configuration(state, version)),
@@ -152,7 +157,7 @@ def global_sections(version: Version) -> str:
 
 def _configuration(state: ProxyState, version: Version) -> Iterator[str]:
     yield global_sections(version)
-    # By frontend and level of hosts: the lines of the chains, which `state` calls steps.
+    # `state.steps` has the frontends' routing rules. This groups their lines by frontend and level.
     steps: dict[str, dict[int, list[str]]] = {front: {} for front in state.frontends}
     for front, level, lines in sorted(state.steps):
         steps[front].setdefault(level, []).append(lines)
@@ -161,8 +166,7 @@ def _configuration(state: ProxyState, version: Version) -> Iterator[str]:
         yield from _newest_worker_backends(front)
     yield from _released_frontend()
     # A slot is a backend that is in use: its name, its lines without the servers, and its enabled and
-    # disabled servers. Spares are unused backends, which are kept ready for new routes because a running
-    # HAProxy cannot add any.
+    # disabled servers.
     for name, rules, enabled, disabled in state.slots.values():
         yield f"backend {name}\n{rules}"
         for server, arguments in enabled.items():
@@ -184,8 +188,9 @@ def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> It
     tls += " strict-sni" if frontend.tls and not frontend.default else ""
     definitions = steps.pop(DEFINITIONS, [])
     moved_port_rules = []
-    # `moved` is the port on which the node serves this front in place of the front's own port, or else 0.
-    # Backends are told that port only if the request's Host header names it.
+    # If the node cannot listen on the front's port, `moved` is the substitute, such as 8443 for 443; else 0.
+    # x-forwarded-port has the substitute only if the Host header does. Otherwise the client may have come
+    # through a load balancer on the original port.
     if frontend.moved:
         moved_port_rules.append(
             f"http-request set-header x-forwarded-port {frontend.moved}{if_host_has_port(frontend.moved)}"
@@ -246,7 +251,7 @@ def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> It
         # If no rule of a chain has matched, the search continues at the next level.
         if any(chains):
             yield section([f"http-request unset-var(txn.to) if {{ var(txn.to) -m beg /c{level}. }}"])
-    # `field(1,:)` cuts off the text of a fixed response, which follows the backend's name after a colon.
+    # For a route that the proxy answers with a fixed text, txn.to is `BACKEND:TEXT`, hence `field(1,:)`.
     # A request without a route goes to NOT_FOUND, a backend that responds with 404 and is named by its key.
     yield section([*weights, "use_backend %[var(txn.to),field(1,:)]", f"default_backend {NOT_FOUND.key}"])
 

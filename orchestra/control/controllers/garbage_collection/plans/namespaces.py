@@ -35,9 +35,9 @@ _CONDITIONS_WITHOUT_PROBLEM = {
 # The most finalizers, and the most failures, that one condition's message lists.
 _FINALIZERS_NAMED_MAX = 100
 _FAILURES_NAMED_MAX = 10
-# `kubectl delete -f` deletes a manifest's namespace first, and then reports an error for each later object
-# that is already gone. So Kubernetes leaves the content alone for 5 s. We wait only until no object has been
-# deleted in the cluster for _PAUSE_NS, and at most for _GRACE_NS.
+# Deleting a namespace's content is delayed for the sake of `kubectl delete -f`. That command may delete the
+# namespace first and the objects in it next, and fails for those that are already gone. Kubernetes waits 5 s.
+# We wait until no object in the cluster has been deleted for _PAUSE_NS, and at most for _GRACE_NS.
 _PAUSE_NS = NS_PER_SECOND
 _GRACE_NS = 5 * NS_PER_SECOND
 

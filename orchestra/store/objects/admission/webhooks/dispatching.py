@@ -1,14 +1,14 @@
 """Calls the admission webhooks that match a request: mutating ones in sequence, validating ones concurrently.
 
-`../reviewing.py` calls `WebhookReviewer` for a write, after the admission policies. It also applies the
-webhooks' patches and implements `reinvocationPolicy`. A "form" (a `Resource`) is the API group and version in
-which a webhook gets the request's objects. `form.stored` is their `Kind` in the store, whose API group and
-version may be different.
+`../reviewing.py` calls `WebhookReviewer` for a write, after the admission policies. `WebhookReviewer` also
+applies the webhooks' patches and implements `reinvocationPolicy`. A "form" (a `Resource`) is the API group
+and version in which a webhook gets the request's objects. `form.stored` is their `Kind` in the store, whose
+API group and version may be different.
 
 `attributes` describes the request:
 
-- `author` is the user who writes. `author.waiting()` marks a period in which the write only waits, so that a
-  caller that limits its concurrent writes can start another one meanwhile.
+- `author` is the user who writes. Waits for webhooks are wrapped in `author.waiting()`. If the author is a
+  controller, that lets its worker pool start another task meanwhile.
 - `snapshot` has the cached webhook configurations. `memoized(WebhookIndex)` builds their index only once, and
   the index's `candidates` are the webhooks with a rule for the request's operation and resource.
 - `check_preconditions` restarts the write if the cached configurations are out of date.
@@ -83,8 +83,7 @@ class WebhookReviewer(Reviewer):
         ]
         # The webhooks with `reinvocationPolicy: IfNeeded` that have been called.
         reinvocable: set[Hook] = set()
-        # Those of `reinvocable` that a later webhook or plugin has followed with a change of the object. They
-        # are called again in the second round.
+        # Those of `reinvocable` after whose call the object has changed. The second round calls them again.
         due: set[Hook] = set()
         has_changed = False
         for round_ in (0, 1):
@@ -118,8 +117,8 @@ class WebhookReviewer(Reviewer):
             if operations:
                 has_changed = await self._patch(hook, attributes, form, operations)
                 patch_record = {**identity, "patch": operations, "patchType": "JSONPatch"}
-                # The patch reveals content of the object. So this annotation of the audit event is logged
-                # only if the audit log would also record an object of the kind `quoted`.
+                # The patch reveals part of the object, which may be a Secret. `quoted` names its kind, and
+                # the annotation is dropped unless the audit log includes the bodies of objects of that kind.
                 attributes.annotate(
                     audit_key("patch", hook, round_), _compact_json(patch_record), quoted=form.stored
                 )
@@ -152,7 +151,6 @@ class WebhookReviewer(Reviewer):
             return after
 
         try:
-            # `run_in_thread_if_long` calls the function, in a thread if `is_long`.
             if (after := await run_in_thread_if_long(is_long, patched)) == before:
                 return False
             await attributes.replace_object(form, after, is_long=is_long)
@@ -202,8 +200,8 @@ async def _form_if_matching(hook: Hook, attributes: Attributes) -> Resource | No
     expressions = await import_in_thread("orchestra.store.objects.admission.expressions")
     with attributes.author.waiting():
         outcome = await expressions.conditions_hold(hook.spec.matchConditions, attributes, form)
-    # A string is an evaluation error. A write whose author limits the total time for webhooks, as when a node
-    # registers, ignores all failures of webhooks.
+    # A string is an evaluation error. `webhook_budget_seconds` is set only for the writes that register a
+    # node. They ignore a webhook's failure whatever its failurePolicy, since its pod may be on that node.
     if isinstance(outcome, str) and not hook.fails_open and attributes.author.webhook_budget_seconds is None:
         raise attributes.forbidden(outcome)
     return form if outcome is True else None
