@@ -111,5 +111,5 @@ def annotations_after_undo(obj: ApiObject, old: Revision) -> dict[str, str]:
     return unchanged | restored
 
 
-# An alias for programs that use the name of an earlier release.
+# The name of `find_revision` in Orchestra 0.5.0. Users' programs may still import it.
 numbered = find_revision

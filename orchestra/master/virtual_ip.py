@@ -1,8 +1,8 @@
 """Assigns the address of `--virtual-ip` to one ready master, so that a kubeconfig survives a master's loss.
 
 A master is a control plane server. The masters that have the flag elect a holder through the cluster's
-etcd-like store: a key with a lease names it. Renewing a lease is not a write to the store. The holder need
-not be the leader (the master that runs the controllers), so the address stays put when the leader changes.
+etcd-like store: a key with a lease names it. The holder need not be the leader (the master that runs the
+controllers), so the address stays put when the leader changes.
 
 No two machines have the address at once. After each renewal of the lease, the holder gives the address a
 lifetime in the kernel that ends before the lease can expire. So the kernel has removed the address from a
@@ -128,8 +128,8 @@ class VirtualIp:
         # This is the running Ethernet interface whose subnet contains the address, if there is one.
         link = self._address.find_link()
         reason = "" if link else _NO_LINK
-        # Probe for another owner only before the first election. In a failover the probe would cost time, and
-        # a switch may still answer for the failed holder.
+        # Ask by ARP or NDP whether another machine has the address, but only before the first election. A
+        # probe would delay a failover, and a network switch might answer it on behalf of the failed holder.
         if link and not self._was_held:
             # The owner is the MAC address of the machine that answers the probe, or "".
             owner = await self._address.find_other_owner(link)
@@ -232,7 +232,7 @@ async def start_virtual_ips(parts: MasterParts) -> None:
 
     `parts` are the components of this master's process, such as its API server and its access to the store.
     """
-    # The master's current settings. They are "live" because a reload can replace them.
+    # `parts.live` holds the master's current settings.
     settings = parts.live.value
     backend = parts.backend
     candidate = f"{settings.name} {settings.api_address(parts.port)}"

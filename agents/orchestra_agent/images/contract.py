@@ -1,7 +1,7 @@
 """The interface through which pods and the rest of the agent use the node's container images.
 
 The agent is the node's daemon, like the kubelet. This module has only types and functions without I/O. The
-node's image store in `store.py` implements `Images`, and `in_cluster.py` adds what needs the control plane.
+node's image store in `store.py` implements `Images`.
 
 The masters (the control plane) run a built-in registry, which holds the images of `orchestra push`. The names
 of these images have no registry host. A *pushed folder* is such an image without a base image: it contains
@@ -41,8 +41,8 @@ class ImageFailure(OrchestraError):
 class NotAPushedFolder(ImageFailure):
     """The node can run only pushed folders, since it has no Linux namespaces, and the image is not one.
 
-    `masters_error` is the error text if the masters could not be asked, so that the image may still be a
-    pushed folder. It is empty if they have answered.
+    It is also raised if the masters could not be asked whether the image is a pushed folder. `masters_error`
+    is then the error of that request, and otherwise "".
     """
 
     def __init__(self, masters_error: str = "") -> None:

@@ -67,7 +67,7 @@ async def _plan_moves(
         term.HasField("namespaceSelector") for pod in pods for term in affinity_terms(pod.spec)
     )
     namespaces = (await client.list(NAMESPACE, "")).items if needs_labels else []
-    # The planner also yields None, so that a caller can let the event loop run. This command need not.
+    # `plan_moves` yields None between the steps of its computation, as points at which a caller may pause.
     return filter(None, plan_moves(nodes, pods, owners, budgets, policies=policies, namespaces=namespaces))
 
 

@@ -74,8 +74,8 @@ class SessionTable:
                 f'another agent named "{register.name}" is connected: give this one a name of its own '
                 "(--name), or stop the other"
             )
-        # `is_replaced` tells the code that handles the old session's end that the agent is still running. So
-        # it is set only for a new session of the same agent process, not for a restarted agent.
+        # With `is_replaced`, the leader assumes that the agent is still running although the old session
+        # ends. That is true if the same agent process has reconnected, but not if the agent has restarted.
         old.is_replaced = old.instance == register.instance
         old.outbox.close(Unavailable("the agent has dialled again: this session is over"))
         if not await old.wait_until_ended(REPLACE_SECONDS):
@@ -85,9 +85,10 @@ class SessionTable:
         return ""
 
     def is_displaced(self, register: agent.Register) -> bool:
-        """Whether the agent that holds the name has sent a message since this agent first asked for it.
+        """Whether the registering agent has lost its node's name to another agent that is certainly alive.
 
-        If so, two machines run under one name. Otherwise the connected agent may be dead.
+        That is so if the connected agent has sent a message since the registering one was first refused. Two
+        machines then run under one name. Without such a message, the connected agent may be dead.
         """
         state = self._liveness.state(register.name)
         holder = self._sessions.get(register.name)

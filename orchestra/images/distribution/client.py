@@ -70,7 +70,8 @@ class RegistryClient:
         self._needs_probe = len(endpoints) > 1 and all(each.in_cluster for each in endpoints)
         self._probe_lock = asyncio.Lock()
         if self._needs_probe:
-            # The header lets a master that is cut off from its peers refuse, so that the next one is tried.
+            # This header tells a master that the client knows other masters. If it cannot serve a request
+            # now, it then fails the request at once instead of waiting, and the client tries the next master.
             endpoints = [
                 replace(each, headers=(*each.headers, HAS_OTHER_MASTERS), has_fallback=True)
                 for each in endpoints

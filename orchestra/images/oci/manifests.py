@@ -2,7 +2,8 @@
 
 It also chooses the image of an index that a node should run. `orchestra push` can build an image without a
 base image, which runs on top of the node's own files. So besides the platform, that choice can depend on the
-node's Python and C library. A `NodeTarget` describes all three, as a node has them or an image needs them.
+node's Python and C library. A `NodeTarget` is a platform, a Python version and a C library. It is used both
+for what a node has and for what an image needs.
 """
 
 from collections.abc import Mapping

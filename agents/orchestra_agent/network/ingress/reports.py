@@ -1,10 +1,10 @@
 """Builds what a node reports about its ingress proxy: the ProxyReport for the master, and Events for users.
 
-The proxy serves "routes": the routing rules of Ingresses and of the Gateway API. A "front" is one port that
-Ingresses or a Gateway need. If that port is not available on the node, the front is either unserved or moved
-to a substitute port (see `ports.py`). A `PortAssignment` has three dicts, keyed by the fronts' names:
-`listening` has a tuple of (host, port) pairs for each front, and the first pair's port is the one reported.
-`unserved` and `moved` have the reasons. This module does no I/O.
+The proxy serves "routes": the routing rules of Ingresses and of the Gateway API. A "front" is a listener of
+the proxy, such as port 80 for Ingresses. If its port is not available on the node, the front is either
+unserved or moved to a substitute port, such as 8080. A `PortAssignment` has three dicts, keyed by the fronts'
+names: `listening` has a tuple of (host, port) pairs for each front, and the first pair's port is the one
+reported. `unserved` and `moved` have the reasons. This module does no I/O.
 
 The last argument of `RecordEvent` names a container. It is "" here, because these Events are about the node.
 """

@@ -6,7 +6,8 @@ files of every owner as they do under root. One of these helpers is the spawner,
 It outlives the agent, so a restarted agent has to enter the namespace that its spawner is in.
 
 `setup.py` in this package calls this module when an agent starts, and so do the commands that delete an
-agent's files. The outcome is recorded in `agent_namespace`, the process-wide record of `node/user_ids.py`.
+agent's files. The global `agent_namespace` tells the rest of the process which ids the entered namespace
+maps, or why none was entered.
 
 The functions named `why_...` check the machine, and return a problem in words for the user, or "" if they
 find none. `rootless.why_no_ids` checks that this user can have subordinate ids, and
@@ -44,16 +45,16 @@ def open_spawner_namespace(data_dir: Path) -> int | None:
     its images date from a time when it had none.
     """
     if ImageStoreLayout(data_dir / "images").has_images_without_id_maps:
-        # Version 0.4.0 has unpacked these images with a single owner. With subordinate ids, the node would
-        # have to pull them again, and their containers could no longer write to their volumes.
-        # PREDATE_IDS_MESSAGE is "are older than its subordinate ids".
+        # Orchestra 0.4.0 unpacked these images, and made this user the owner of all their files. To use
+        # subordinate ids, the node would have to pull the images again. Their containers would then run under
+        # other ids than those that own their volumes, and could no longer write there.
         raise UserNamespaceUnavailable(
             rootless.why_no_ids()
             or f"the agent's images {rootless.PREDATE_IDS_MESSAGE}: stop their pods, run "
             "`orchestra image prune`, and start the agent again"
         )
-    # The spawner is found by the node's tag, a random number that marks the node's processes. It is stored in
-    # two files, so that it survives damage to one. An agent that has neither file has never run.
+    # The node tag is a random number, from which a resource limit of the spawner is derived so that it can be
+    # found among all processes. Two files store the tag. An agent that has neither has never run.
     files = SpawnerFiles(data_dir)
     if not files.tag.exists() and not files.tag_copy.exists():
         return None

@@ -7,8 +7,8 @@ the volume, which `read_copies` parses, records its current task (`task`) and it
 
 The input for one volume is a `VolumeObserved`. It comes from the informers' caches, from what the controller
 remembers, and from `context.liveness`, which tracks the connection of each node's agent (its kubelet). It
-includes the volume's *colocation group*: the pods and the other volumes that must be on the same node,
-because those pods use several claims.
+includes the volume's *colocation group*: the pods and the other volumes that must be on the same node. For
+example, a pod that mounts two volumes ties both to one node, together with all other pods that mount either.
 """
 
 import asyncio
@@ -49,7 +49,7 @@ WhyUnplaced = Callable[[Sequence[core.Pod], core.Node, Sequence[core.Pod]], str]
 class VolumeMemory:
     """What the controller remembers about a volume. It is lost when another master becomes the leader."""
 
-    # The consecutive failures of each job, such as a task or the replication, by the job's name.
+    # The consecutive failures of each operation on the volume, under a key such as "task/ID" or "replica".
     failures: dict[str, JobFailures] = field(default_factory=dict)
     # The monotonic times at which the last successful replication finished and began.
     replicated_ns: int | None = None
@@ -136,8 +136,8 @@ class VolumeObserver:
             {} if found is None else found.parameters,
             now_ns=clock.monotonic_ns(),
             wall_seconds=clock.wall_ns() // NS_PER_SECOND,
-            # How long an agent may be disconnected before it stops the pods that must never run twice at
-            # once, such as those of StatefulSets.
+            # An agent that has been disconnected for this long stops the pods with the annotation
+            # orchestra.dev/at-most-one=true, so that they can safely be replaced on another node.
             lease_ns=self._context.lease_ns,
             failures=memory.failures,
             replicated_ns=memory.replicated_ns,
@@ -146,8 +146,8 @@ class VolumeObserver:
             pod_ended_ns=memory.pod_ended_ns,
             full_nodes=memory.full_nodes,
             is_leaving=self._is_leaving,
-            # After a planned stop (a clean shutdown of all masters), a missing node was probably shut down
-            # too. It is then treated like a node that has announced its stop, and not like a crashed one.
+            # Whether all masters were shut down gracefully, and the volume's node has not connected since.
+            # The node has then probably been shut down too, and has not crashed.
             is_absent_after_planned_stop=liveness.after_planned_stop
             and liveness.state(volumes.node_of(volume)) is None,
             find_group=cache(partial(self._group, volume)),

@@ -14,8 +14,9 @@ from orchestra.control.scheduling.plugins.spreading import sibling_counter
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import parse_reference
 
-# Kubernetes multiplies the score by the fraction of nodes that have the image, so that pods do not pile up on
-# one node. That fraction is fixed here at one third, so that a pull changes only one node's score.
+# Kubernetes scales its score of up to 100 by the fraction of nodes that have the image, so that pods do not
+# pile up on one node. One node's pull then changes the scores of other nodes too. To avoid that, this plugin
+# always scales by one third.
 MAX_SCORE = 33
 # Kubernetes' thresholds: the total image sizes at which the score begins, and at which it is highest.
 _BYTES_MIN = 23 << 20

@@ -3,10 +3,9 @@
 The method is that of Kubernetes' ValidatePodUpdate: undo each allowed change in a copy of the new spec, and
 report every difference from the old spec that remains.
 
-A *lenient* error is one that Orchestra 0.4.0 did not report. It rejects writes through the REST API. A write
-through Orchestra's own gRPC API only gets a warning, unless it asks for exactly Kubernetes' validation.
-
-`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+`errors.lenient` is for rules of Kubernetes that Orchestra 0.4.0 did not enforce. A write that breaks such a
+rule is rejected by the Kubernetes REST API. Orchestra's own gRPC API by default accepts it with a warning, so
+that existing manifests keep working.
 """
 
 from typing import Literal
@@ -73,6 +72,8 @@ def validate_pod_update(errors: FieldErrors, new: core.Pod, old: core.Pod) -> No
 
 def _forbid_change(errors: FieldErrors, path: str) -> None:
     why = f"pod updates may not change fields other than {_MUTABLE_FIELDS}"
+    # The error names the changed field. Clients of the REST API get the path `spec` instead, as in
+    # Kubernetes.
     errors.with_kubernetes_path(path, "spec").forbidden(path, why)
 
 
@@ -105,11 +106,11 @@ def _revert_node_selection(errors: FieldErrors, reverted: core.PodSpec, old: cor
 
 
 def _validate_fencing_annotation(errors: FieldErrors, new: core.Pod, old: core.Pod) -> None:
-    """Forbids changing the annotation that keeps a StatefulSet's pod from running twice (see `fencing.py`).
+    """Forbids changing the annotation orchestra.dev/at-most-one on a StatefulSet's pod while it is in effect.
 
-    The node's agent reads it only when the pod starts, and the masters must act on the same value.
-    `is_fenced` is true if the annotation is in effect, so that the pod is not replaced while it may still be
-    running. POD_NAME_LABEL is a label that a StatefulSet puts on each of its pods.
+    The annotation "fences" the pod: if its node is unreachable, the control plane does not replace it while
+    it may still be running there. The node reads the annotation only when the pod starts, and the control
+    plane must act on the same value. POD_NAME_LABEL is a label that a StatefulSet puts on each of its pods.
     """
     is_changed = new.metadata.annotations.get(AT_MOST_ONE) != old.metadata.annotations.get(AT_MOST_ONE)
     if is_changed and is_fenced(old) and POD_NAME_LABEL in old.metadata.labels:
@@ -155,7 +156,8 @@ def _revert_images(errors: FieldErrors, reverted: core.PodSpec, old: core.PodSpe
                 if old_container.HasField("image"):
                     container.image = old_container.image
                 elif not old_container.HasField("imagePullPolicy"):
-                    # The pull policy got its default only when this update added the image.
+                    # If this update gives the container its first image, defaulting has also set
+                    # imagePullPolicy, which must not count as a forbidden change.
                     container.ClearField("imagePullPolicy")
 
 

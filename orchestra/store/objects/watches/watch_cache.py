@@ -1,15 +1,15 @@
 """The watch cache: serves all API watches of a kind from one watch of the key-value store.
 
 A "change" is a write to one key, as the store reports it (its class is `Event`). An "event" (`ObjectEvent`)
-is what a watcher sees of a change. The store sends changes in a `WatchBatch`, and a watcher gets events in an
-`ObjectBatch`, which is full at a weight of about BATCH_BYTES.
+is what a watcher sees of a change. The "weight" of either is about its size in bytes. The store sends changes
+in a `WatchBatch`, and a watcher gets events in an `ObjectBatch` of up to about BATCH_BYTES.
 
 A `KindFeed` reads the changes of one kind. Its watchers with equal filters form a group. A group's events are
 a singly linked list, and each watcher (an `ObjectWatch`) has a `Cursor` into that list. So each event is
 built once, and a link is freed when the last cursor has passed it.
 
 A feed never waits for a watcher. It drops a cursor that is too far behind, and that watcher then catches up
-from the store's history. The "weight" of a change or an event is about its size in bytes.
+from the store's history.
 
 A `Filter` has the kind, the key range and the selectors of a watch. A bookmark is an `ObjectBatch` without
 events, which only tells the watcher the current revision.
@@ -242,7 +242,7 @@ class KindFeed:
                 self._linger_timer = self._loop.call_later(LINGER_SECONDS, self._stop)
 
     def request_progress(self, cursor: Cursor) -> None:
-        """Gives the cursor a bookmark after the store's next batch, and asks for one."""
+        """Asks the store to send a batch soon, even an empty one. The cursor then gets a bookmark."""
         self._bookmark_requesters[cursor] = None
         self._source.request_progress()
 

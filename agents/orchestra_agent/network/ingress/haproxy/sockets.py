@@ -29,7 +29,7 @@ from orchestra_agent.network.ingress.haproxy.files import (
 from orchestra_agent.network.ingress.haproxy.state import RuntimeChange, RuntimeCommand
 
 _REPLY_SECONDS: Final = 10
-# A small machine needs that long for thousands of certificates.
+# A reload with thousands of TLS certificates can take this long on a slow machine.
 _RELOAD_SECONDS: Final = 120
 _PAUSE_SECONDS: Final = 0.01
 _REPLY_BYTES_MAX: Final = 64 << 20
@@ -100,10 +100,12 @@ class RuntimeApiClient:
     async def change(self, change: RuntimeChange, stamp: str) -> None:
         """Runs the commands of a change, and then gives the worker the new stamp.
 
-        `change.preparing` adds the servers and certificates of new routes, `switching` changes the routing
-        map, and `clearing` disables the servers of old routes. `old_lines` and `old_pems` are the crt-list
-        lines and the certificate files to delete. Meanwhile the stamp is "changing", which is the id of no
-        configuration, so an interrupted change leads to a reload.
+        The commands run in three stages: `change.preparing` adds the servers and certificates of new routes,
+        `change.switching` updates routes.map, and `change.clearing` disables the servers of old routes. Then
+        the crt-list lines in `change.old_lines` and the certificates in `change.old_pems` are deleted.
+
+        Until the end, the worker's stamp is the word "changing". If the change is interrupted, the stamp thus
+        matches no configuration, which makes the agent reload HAProxy.
 
         Raises: ProxyError, OSError.
         """

@@ -48,8 +48,8 @@ _HANDLED = tuple(
 
 
 def _reset_signals() -> None:
-    # The wrappers in `signal` convert each result to an Enum member, which takes a tenth of a container's
-    # start.
+    # This uses the C module `_signal` for speed. The wrappers in `signal` convert each result to an Enum
+    # member, which would cost a tenth of the time that it takes to start a container.
     _signal.set_wakeup_fd(-1)
     for number in _HANDLED:
         _signal.signal(number, _signal.SIG_DFL)
@@ -60,7 +60,7 @@ def _use_own_null(*, as_pipe: bool) -> None:
     """Replaces the node's /dev/null as stdin, because a container's root could chmod it via /proc/self/fd/0.
 
     Stdin becomes the container's own /dev/null. With `as_pipe`, or if that file is unusable, it becomes an
-    empty pipe, as containerd's commands have.
+    empty pipe, which is what containerd gives to the commands of `kubectl exec`.
     """
     try:
         fd = os.open("/dev/null", os.O_PATH | os.O_NOFOLLOW)
@@ -129,9 +129,11 @@ def run(
     users: UserNamespace | None = None,
 ) -> None:
     """Becomes the container's program, and never returns. A failure is written to `status_fd` as JSON."""
-    # tag: identifies the container's processes (see `process_tags`).
+    # tag: a number for the container. It is stored in a resource limit that child processes inherit, so that
+    #   all of the container's processes can be found even without cgroups.
     # namespaces: (file descriptor, CLONE_NEW* flag) of each of the pod's namespaces.
-    # node, pod: their parts of the root file system. Both are None if the node uses no namespaces.
+    # node: the directories and mounts from which the root file systems of all containers are built.
+    # pod: the pod's own files, such as /etc/hosts. `node` and `pod` are None if the node uses no namespaces.
     # mount_namespace: for a command, a descriptor of the running container's mount namespace; otherwise -1.
     # stdio: the descriptors for stdin (-1 for /dev/null), stdout and stderr.
     # begin: takes the first steps. A preforked process has taken them already, and passes a replacement.
@@ -153,6 +155,7 @@ def run(
             syscalls.setns(fd, kind)
         if new_root_base is not None and pod is not None:
             step = "volumes"
+            # This mounts the new root, and only opens the volumes. `rootfs.enter` mounts them later.
             if users is None:
                 volumes = rootfs.build(new_root_base, pod, config)
             else:
@@ -269,7 +272,7 @@ def find_program(name: str, environment: Mapping[str, str]) -> str:
 
 
 def run_pause(program: str = "") -> None:
-    """Becomes the idle PID 1 of a PID namespace: the pause program at this path, or with "" `sleep`."""
+    """Becomes the idle PID 1 of a PID namespace, by executing `program`, or `sleep` if that is empty."""
     try:
         _reset_signals()
         os.setsid()
