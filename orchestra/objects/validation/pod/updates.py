@@ -72,7 +72,7 @@ def validate_pod_update(errors: FieldErrors, new: core.Pod, old: core.Pod) -> No
 
 def _forbid_change(errors: FieldErrors, path: str) -> None:
     why = f"pod updates may not change fields other than {_MUTABLE_FIELDS}"
-    # The error names the changed field. Clients of the REST API get the path `spec` instead, as in
+    # The error names the changed field. REST clients get the path `spec` instead, as in
     # Kubernetes.
     errors.with_kubernetes_path(path, "spec").forbidden(path, why)
 
