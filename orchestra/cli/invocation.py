@@ -43,7 +43,7 @@ class Invocation:
 
     @property
     def is_short_read(self) -> bool:
-        """Whether `run_blocking` can run the command: it only reads a few objects, or is a simple `exec`."""
+        """Whether `run_blocking` can run the command, such as `get pods`, or `exec` without -i or -t."""
         options = self.session.options
         is_short_read = self.command.is_short_read
         # `options.v` is the verbosity flag -v.

@@ -81,7 +81,7 @@ class PullerProcess:
 
         Raises: OSError.
         """
-        # This may raise, so it comes first: the puller must not get a cancellation without its request.
+        # This may raise. Inside the `try`, that would send `cancel` for a job that the puller never got.
         thresholds = self._thresholds()
         async with self._start_lock:
             process = self._process or await self._start()

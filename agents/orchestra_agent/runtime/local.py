@@ -8,8 +8,9 @@ and `contract.Runtime` each method. Requests and keys keep the names that releas
 `SpawnerClient.call` awaits a request's reply, and `post` expects none.
 
 The node's "lease" is the time until which the control plane promises not to start the node's pods elsewhere.
-Pods that must never run twice are "leased": the spawner kills them when the lease expires. That time
-(`lease_ns`, `until_ns`) is on CLOCK_BOOTTIME, whereas a container's `started_ns` counts from the Unix epoch.
+A pod with the annotation `orchestra.dev/at-most-one: "true"` is "leased": the spawner kills it when the lease
+expires, so that it never runs at the same time as its replacement. The expiry (`lease_ns`, `until_ns`) is on
+CLOCK_BOOTTIME, whereas a container's `started_ns` counts from the Unix epoch.
 
 The code here is the same with and without Linux namespaces: the spawner omits what the machine does not
 allow.
@@ -66,9 +67,12 @@ log = get_logger("agent.runtime")
 
 _START_TIMEOUT_S = REQUEST_TIMEOUT_S
 _OLD_SPAWNER = "this node's spawner could not be upgraded: restart the machine"
-# "why_no_users" and "read_only" are why the node has no user namespaces and no overlayfs, or "" if it has.
-# "groups" is the version of cgroups, or 0 without them. "groups_lacking" names the missing cgroup
-# controllers, and "groups_missing" is why they or the cgroups are missing.
+# The values for keys that an older spawner omits from its reply to "list". Among those keys are:
+#   why_no_users    why pods cannot have user namespaces, or "" if they can
+#   read_only       why the node has no overlayfs, or "" if it has
+#   groups          the version of cgroups, or 0 without them
+#   groups_lacking  the names of the missing cgroup controllers
+#   groups_missing  why cgroups or some of their controllers are missing
 _LIST_DEFAULTS: protocol.ListReplyOptions = {
     "confines": False, "apparmor": False, "propagates": False, "why_no_users": _OLD_SPAWNER, "read_only": "",
     "stacks_layers": False, "groups": 0, "groups_missing": "not asked for", "groups_lacking": None,
@@ -95,8 +99,8 @@ class LocalRuntime:
         self._can_confine = False
         # Whether the spawner understands mount propagation and mount options.
         self._can_propagate_mounts = False
-        # The agent's directory in /proc, through which the spawner sees the node's current mounts. Only root
-        # can enter the agent's mount namespace, so it is "" for other users.
+        # This process's /proc/PID. Through it, the spawner finds hostPath volumes in the agent's mount
+        # namespace, and watches for unmounts there. That takes root, so it is "" for other users.
         self._agent_proc = os.path.realpath("/proc/self") if is_host_root() else ""
         # Descriptors of the spawner's root directory and mount namespace; empty if it has none of its own.
         self._root_fds: list[int] = []
@@ -152,7 +156,8 @@ class LocalRuntime:
             log.warning("the spawner is too old to be upgraded: its containers are restarted", why=error)
             await self.close(stop=True)
             return None
-        # `build` and the last argument of the command line are checksums of the spawner's code.
+        # `program` is the command line of this version's spawner, and ends with a checksum of its code.
+        # `build` is that checksum for the running spawner.
         if build == program[-1]:
             return self
         try:
@@ -212,6 +217,7 @@ class LocalRuntime:
             tmpfs=spec.memory_volumes,
             limits=_limit_values(spec.limits),
             leased=spec.leased,
+            # Files that every container sees, such as /etc/hosts: the text of each, by its path.
             files=dict(spec.files),
             # Whether the pod uses the node's UTS, PID and IPC namespaces.
             host_names=spec.host_names,
@@ -265,7 +271,7 @@ class LocalRuntime:
                 # What the root file system is made of: an image, or the node's files (see `contract.Root`).
                 base=spec.root.base,
                 layers=spec.root.layers,
-                # If only some of the node's paths are visible, these are the paths.
+                # With the base "programs", the root file system has only these paths of the node.
                 shown=spec.root.shown,
                 image_volumes=spec.root.image_volumes,
                 security=_security_settings(spec.security) if spec.security is not None else None,
@@ -424,12 +430,14 @@ class LocalRuntime:
     async def set_death_notice(
         self, host: str, port: int, call: bytes, hold_s: float, tls: Sequence[str] = ()
     ) -> bool:
-        """Gives the spawner a gRPC `call` to send to a master if the agent dies while containers run.
+        """Gives the spawner a gRPC call to send to a master if the agent dies while containers run.
 
-        The master then waits for a new agent instead of replacing the pods. The spawner holds the call open
-        for `hold_s`, so that the master notices if the whole machine dies. Returns False if the spawner is
-        too old for that. `tls` has the server's name and the paths of the CA bundle, the certificate and the
-        key, or is empty for plain text.
+        `call` is the call, already encoded as bytes. It makes the master wait for a new agent instead of
+        replacing the pods. `tls` has the server's name and the paths of the CA bundle, the certificate and
+        the key, or is empty for plain text.
+
+        The spawner keeps the call open for `hold_s`, so that the master notices if the whole machine dies.
+        Returns False if the spawner is too old to keep it open.
         """
         reply = await self._client.call(
             "bequeath", host=host, port=port, words=call.decode("latin-1"), stays_s=hold_s, tls=list(tls)
@@ -494,7 +502,7 @@ def _security_settings(security: Security) -> protocol.SecuritySettings:
         "confined": security.confined,
         # Whether the process inherits the agent's supplementary groups.
         "keeps_groups": security.keeps_groups,
-        # Whether the container runs an image, rather than a program of the node.
+        # Whether the container's root file system is an image, rather than the node's files.
         "of_image": security.of_image,
         "apparmor": security.apparmor,
         # Whether a volume is mounted over the image's /etc/passwd or /etc/group.

@@ -219,10 +219,10 @@ class _WatchStream:
     async def _create(self, request: pb.WatchCreateRequest) -> None:
         key = request.key or _FROM_KEY
         reason = ""
-        # Normally 0. The keys may be those of a Kubernetes namespace's objects. If the watch starts before
-        # that namespace was created, and the caller must not see the objects of an earlier namespace with
-        # that name, this is the revision of the namespace's creation. The client is then told that older
-        # revisions are compacted.
+        # Keys under /registry/ hold Kubernetes objects. A caller whose permission covers only one namespace
+        # must not read history from before that namespace's creation, which may belong to a deleted namespace
+        # of the same name. If the watch starts that early, this becomes the revision of the creation, and the
+        # watch is cancelled as if older revisions were compacted. Otherwise it stays 0.
         first_readable = 0
         if request.range_end not in (b"", _FROM_KEY) and key >= request.range_end:
             reason = WATCH_RANGE_EMPTY
@@ -260,8 +260,8 @@ class _WatchStream:
             )
             return
         start = request.start_revision
-        # In etcd, the start revision -1 equals the compact revision of a store that was never compacted, and
-        # such a watch starts at the next revision. `machine` is the store's MVCC state machine.
+        # Until its first compaction, etcd treats the start revision -1 (NEVER_COMPACTED) like 0, which means
+        # "from the next revision on". Our store's `compact_revision` is 0 until its first compaction.
         if start == NEVER_COMPACTED and not self._store.machine.compact_revision:
             start = 0
         # Always ask for prev_kv, so that watches of the same keys get the same batches from the store. The

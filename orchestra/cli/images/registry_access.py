@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 def name_in_masters_registry(reference: Reference) -> Reference:
     """Returns the name under which the masters store an image.
 
-    It has no host, because nodes ask the masters only for such names.
+    It has no registry host, because a node pulls an image whose name has a host from that host instead.
     """
     if not reference.host:
         return reference
@@ -111,12 +111,12 @@ class RegistryAccess:
     def _builder(self, source: Path) -> str:
         """Returns the Dockerfile builder that the user has chosen, such as "podman", or "" for automatic.
 
-        $ORCHESTRA_BUILDER applies to all folders, so a builder named there is ignored for a folder without a
-        Dockerfile, and with flags that ask for a build without one: --base (the image to build on), --python
-        (the Python version to build for), --include (files such as .env that a build normally leaves out), or
-        a command after `--`.
+        The flag --builder (BUILDER) takes precedence over the environment variable $ORCHESTRA_BUILDER. In
+        both, the value NO_BUILDER means to build without the Dockerfile.
 
-        BUILDER is the flag --builder. Its value NO_BUILDER means that a Dockerfile is ignored.
+        A builder that only the variable names is ignored if the folder has no Dockerfile. It is also ignored
+        if the user passes an option for builds without a Dockerfile: --base, --python, --include, or a
+        command after `--`.
         """
         options = self.session.options
         name = os.environ.get("ORCHESTRA_BUILDER") or "auto"

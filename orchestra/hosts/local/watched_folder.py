@@ -39,7 +39,8 @@ if TYPE_CHECKING:
 
 # Changes are collected until there has been none for this long, because an editor saves in several steps.
 _QUIET_MS: Final = 50
-# Matches the reasons for not being ready that every pod passes through as it starts. They are not printed.
+# Matches the results of `unready_reason` that are normal while a pod starts, such as "waits for the
+# scheduler" and "is not started yet". They are not printed.
 _STARTING: Final = re.compile(r"ContainerCreating($|: pulling)|(scheduler|is not ready|yet)$")
 _NAMESPACE: Final = "default"
 
@@ -190,7 +191,7 @@ class WatchedFolder:
         """Builds the folder's image, and deploys it unless it equals the one that runs."""
         # A workspace is the scratch folder and the cache of a build.
         with open_workspace(self._say) as workspace:
-            # Besides building the image, this looks for nodes that cannot run it.
+            # `warnings` name the nodes that cannot run the image, as for lack of the right Python version.
             image, command, _, _, warnings = await build_and_check(recipe, workspace)
             pinned_image = f"{self._name}@{image.descriptor.digest}"
             if pinned_image == self._image:

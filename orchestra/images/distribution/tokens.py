@@ -67,10 +67,7 @@ def token_requests(challenge: Mapping[str, str], scope: str, login: Login) -> li
 
 
 def token_in(data: bytes) -> str:
-    """Returns the token in a token server's answer.
-
-    Raises: FormatError, in whose message "its" refers to that server.
-    """
+    """Returns the token in a token server's response body. Raises: FormatError."""
     answer = load_object(data, "its answer", ANSWER_BYTES_MAX)
     # `member` returns "" for a missing key, and raises FormatError for a value of another type.
     if not (token := member(answer, "access_token", str) or member(answer, "token", str)):

@@ -1,10 +1,10 @@
 """The projected volume `kube-api-access-…`, which gives a pod's containers their ServiceAccount's token.
 
 Admission adds this *token volume* to new pods, as in Kubernetes. But the masters (API servers) remove it from
-the copy of the pod that they send to the agent. The agent (Orchestra's kubelet) writes the same files into a
-folder without a projected volume. That does not make the pod wait for a master or for the ConfigMap
-kube-root-ca.crt. It also works on nodes where the agent cannot mount anything into containers: there, an
-environment variable has the folder's path.
+the copy of the pod that they send to the agent (Orchestra's kubelet), which writes the same files into a
+plain folder instead. A projected volume would delay the pod's start until a master is reachable and the
+ConfigMap kube-root-ca.crt exists. The folder also works on nodes that run containers without a mount
+namespace: there, an environment variable has the folder's path.
 
 Loops run over slices (`[:]`), which is faster than over protobuf's repeated fields.
 Source: Kubernetes, "Managing Service Accounts".

@@ -3,10 +3,10 @@
 These rules hold in every cluster. Those that depend on the cluster's address ranges are in
 `orchestra.objects.network.cluster_ips`.
 
-`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
-`errors.unique` reports a value that is in the given set already, and adds it. `errors.one_of_if_set` checks
-that the named field of a message is unset, or has one of the given values. `errors.check_required` reports a
-value that is empty, or that the given function rejects.
+`errors` collects the violations. `errors.with_kubernetes_path(ours, theirs)` is for a violation that
+Kubernetes reports at another field: our command line shows the path `ours`, and REST clients get `theirs`.
+`errors.unique` reports a value that is in the given set already, and adds it. `errors.check_required` reports
+a value that is empty, or that the given function rejects.
 """
 
 from ipaddress import ip_address
@@ -58,7 +58,8 @@ def keep_addresses(new: core.ServiceSpec, old: core.ServiceSpec) -> None:
     if old.ipFamilyPolicy and not new.ipFamilyPolicy:
         new.ipFamilyPolicy = old.ipFamilyPolicy
     if new.ipFamilyPolicy == old.ipFamilyPolicy == PREFER_DUAL and set(new.ipFamilies) > set(old.ipFamilies):
-        # The manifest lists a family that the Service was not allocated. Reapplying it must change nothing.
+        # The manifest lists both families, but the Service got only one, as in a single-stack cluster.
+        # Applying the same manifest again must change nothing.
         new.ipFamilies[:] = old.ipFamilies
     for values, old_value in ((new.clusterIPs, old.clusterIPs), (new.ipFamilies, old.ipFamilies)):
         if values[:] == old_value[: len(values)]:

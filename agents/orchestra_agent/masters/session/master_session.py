@@ -6,15 +6,17 @@ the master answers with Welcome or Refused (see `agent_v1.proto`). The master th
 objects that the node needs. A stream is "synced" once that snapshot is complete.
 
 Without a master the pods keep running, and the next Register carries the status of every pod. A follower may
-"relay" the session to the leader, for an agent that cannot reach the leader itself. In a large cluster
-followers do so for any agent, to spare the leader the connections, and the next stream reuses the same
-connection. The masters announce a large cluster by sending its keep-alive settings, the "pace".
+"relay" (proxy) the session to the leader, for an agent that cannot reach the leader itself.
+
+In a large cluster (above 100 nodes), each agent connects to a random master, and followers relay the sessions
+so that the leader has fewer connections. When the leader changes, the agent keeps its connection and opens a
+new stream on it. The leader turns this mode on by sending a `Pace` message, which has slower ping intervals.
 
 `MasterChooser` decides which master to try next. Its `on_*` methods tell it what has happened, and those for
 failures, refusals and redirects return how many milliseconds to wait first. `MasterDialer` opens the
-connections. If the current master goes silent or only relays, it looks for a "replacement" connection for the
-next stream while the current stream is open. The old connection is then "retired": it stays open until the
-leader has accepted the new session.
+connections. While a stream is still open, it may prepare a "replacement" connection for the next one: if the
+master stops answering pings, or if the leader becomes reachable during a relayed session. The old connection
+is then "retired": it stays open until the leader has accepted the new session.
 """
 
 import asyncio
@@ -147,8 +149,8 @@ class MasterSession:
     def request_lease(self) -> None:
         """Requests the node's lease with a heartbeat now, and keeps renewing it.
 
-        This is no Lease object, but the leader's promise not to replace the node's pods for a time. Pods that
-        must never run on two nodes at once run only while the node holds it (see `registration.py`).
+        This is no Lease object, but the leader's promise not to replace the node's pods for a time. Pods with
+        the annotation `orchestra.dev/at-most-one: "true"` are stopped before it expires (`registration.py`).
         """
         self.registration.lease_wanted = True
         self._requests.request_heartbeat()
@@ -157,8 +159,9 @@ class MasterSession:
         """Tells the master that this agent is exiting. It waits for at most one second.
 
         restarting_s: how long the master should wait for a new agent before it replaces the node's pods.
-        attended: the spawner (the containers' parent process) is about to call the master's `Attend` RPC,
-        which stays open as proof that the machine is still up.
+        attended: whether the containers' parent process, which outlives the agent, will keep an RPC
+        (`Attend`) open to the master until a new agent connects. If that RPC breaks, the master treats the
+        node as lost.
         """
         if not self._connected:
             return
@@ -293,8 +296,9 @@ class MasterSession:
         """Returns the gRPC metadata of the Session call, which may ask a follower to relay the call."""
         if self._masters.is_large_cluster:
             return ((RELAY_VIA_FOLLOWER, "true"),)
-        # LOST_MASTER names the master that the agent has just lost, so that it is not simply redirected back
-        # there. WANTS_RELAY asks for a relay to that master, if it is still the leader.
+        # LOST_MASTER names the master to which the connection has just broken, so that a follower does not
+        # redirect the agent straight back to it. If that master is still the leader, WANTS_RELAY asks the
+        # follower to relay the session instead.
         relay = ((WANTS_RELAY, "true"),) if self._masters.wants_relay else ()
         return ((LOST_MASTER, self._masters.lost_master), *relay) if self._masters.lost_master else None
 
@@ -320,8 +324,8 @@ class MasterSession:
         if refused.leader_address:
             log.info("redirected to the leading master", master=master, leader=refused.leader_address)
             return self._masters.on_redirect(refused.leader_address)
-        # `taken`: another agent is connected under this node's name. `displaced`: that agent is certainly
-        # alive, so this agent has to stop its pods.
+        # `taken`: another agent is connected under this node's name, though it may be dead. `displaced`: it
+        # has sent a message since this agent first tried to register, so this agent has to stop its own pods.
         self.registration.on_refusal(taken=refused.taken, displaced=refused.displaced)
         self._warn_once("refused by the master", master, refused.reason)
         return self._masters.on_refusal(int(refused.retry_after_ms))

@@ -1,8 +1,9 @@
 """Writes one nftables table for NetworkPolicies to the kernel, and keeps the agent's model of its content.
 
-`enforcer.py` calls this in threads. During a change, no pod is ever allowed something that neither the old
-nor the new state allows. So `update` changes only the elements of the table's sets. To rebuild a table, a new
-one is filled beside it, and a packet has to pass both until the old one is deleted.
+`enforcer.py` calls this in threads. Even halfway through a change, no pod may be allowed traffic that both
+the old and the new state forbid. `update` ensures that by leaving the table's rules alone, and changing the
+elements of its sets in a safe order. To rebuild a table, the enforcer fills a new one beside it, and a packet
+has to pass both until the old one is deleted.
 
 The *layout* describes the node's pod network, and `layout.names` has the names of its devices and tables.
 `sets` is the netlink connection that updates the table's nftables sets. A pod is *isolated* if a policy
@@ -26,7 +27,8 @@ from orchestra_agent.network.policies.sets import SetsConnection
 class TableInstaller:
     """One table and its model.
 
-    The table's name is random, so that a delayed write by an earlier agent process cannot change it.
+    The table's name is random. So after a restart of the agent, a write that the old process still had under
+    way cannot change the new process's table.
     """
 
     def __init__(self, layout: NetworkLayout, sets: SetsConnection) -> None:

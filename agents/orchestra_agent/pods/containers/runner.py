@@ -4,9 +4,10 @@ The pod's worker (`pods/worker.py`) calls this module with the instructions of t
 the outcomes go back to that machine as events.
 
 - A run is one start of a container. The first is number 1, and each restart is the next.
-- A container's root file system is its image, or the node's own files. A pushed folder is an image with only
-  /app, built by `orchestra push`, which is added to the node's files. In a ContainerSpec, `root.base` is
-  "image" in the first case, and `root.layers` has the layers of the image or of the pushed folder, if any.
+- A container's root file system is its image (`spec.root.base == "image"`), or else the node's own files.
+- A pushed folder is an image that `orchestra push` has built from a user's folder without a base image. It
+  contains only /app, so its container takes all other files, such as Python, from the node.
+  `spec.root.layers` is empty if the container uses neither an image nor a pushed folder.
 - If a pod shares the node's network, the node may choose another port (`host_port`) than the containerPort,
   and tells the program through the environment variables HOST and PORT.
 - The `WorkerContext` has what all pods of the node share, such as the agent's settings and the container
@@ -111,7 +112,7 @@ class ContainerRunner:
             await self._send(
                 events.StartFailed(instruction.container, instruction.run, error.reason, str(error))
             )
-        # NotKnownYet: a ConfigMap or Secret is not in the agent's cache, and no master has sent them all yet.
+        # NotKnownYet: a ConfigMap or Secret is missing, but the agent's cache of them has not synced yet.
         except (EnvironmentFailure, SecurityFailure, VolumeFailure, NotKnownYet, OSError) as error:
             await self._send(
                 events.StartFailed(instruction.container, instruction.run, events.CONFIG_ERROR, str(error))
@@ -171,7 +172,7 @@ class ContainerRunner:
             self._variable_sources(),
             self._tokens.folder,
             images,
-            # Why this node runs containers on its own files instead of their images, or "".
+            # "" if this node can run images. Otherwise the reason, such as the agent's flag --images=ignore.
             context.why_no_images,
         )
         ports = network.ports.get(instruction.container, ())
@@ -232,7 +233,10 @@ class ContainerRunner:
         )
 
     def _record_warnings(self, spec: ContainerSpec, port_warning: str, container: str) -> None:
-        """Records Warning Events about the parts of the manifest that this node ignores."""
+        """Records Warning Events about the parts of the manifest that this node ignores.
+
+        `port_warning` is set if the program may listen on another port than the one that the node has chosen.
+        """
         runtime = self._context.runtime
         cgroups = runtime.cgroups
         ignored = ignored_fields(
@@ -305,7 +309,8 @@ class ContainerRunner:
             if prober is not None:
                 prober.stop()
             handlers = self._handlers(instruction.container, instruction.run)
-            # A pod is frozen while its volume is copied, and its probes' failures must not count then.
+            # The agent briefly pauses a pod's processes while it copies one of the pod's persistent volumes.
+            # The prober ignores failures during such a pause.
             was_paused = partial(self._context.volumes.was_paused, self.pod.metadata.uid)
             prober = Prober(
                 self.manifest_of(instruction.container), instruction.run, handlers, self._send, was_paused

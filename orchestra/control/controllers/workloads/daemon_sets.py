@@ -4,9 +4,9 @@ For each DaemonSet it keeps a `DaemonRollout`, which caches a plan (what to crea
 The informer handlers mark the nodes on which something has changed, and a reconcile recomputes only their
 plans. So its cost does not grow with the size of the cluster.
 
-The "owner" is the DaemonSet object. A rollout's `daemon` is one generation of it, and its `revision` is the
-hash of the pod template. A pod is "active" if it is neither finished nor being deleted. `node_of` returns the
-node that a pod is bound to, or that its node affinity pins it to.
+The "owner" is the DaemonSet object. `rollout.daemon` wraps the owner as of one `metadata.generation`, and a
+`revision` is the hash of a pod template. A pod is "active" if it is neither finished nor being deleted.
+`node_of` returns the node that a pod is bound to, or that its node affinity pins it to.
 """
 
 from orchestra.aio.time_slicing import iterate_time_sliced
@@ -128,8 +128,9 @@ class DaemonSetReconciler:
     def _count_ended_pod(self, rollout: DaemonRollout, pod: core.Pod) -> None:
         """Counts a pod that failed or ended early towards its node's back-off, which delays the replacement.
 
-        Early means soon after its creation, and not because its node was lost. A pod does not count if it was
-        due for deletion anyway: its template is old, or its node is not eligible.
+        A pod ends early if it finishes or is deleted soon after its creation, unless its node has stopped
+        being Ready in that time. A pod does not count if it was due for deletion anyway: its template is old,
+        or its node is not eligible.
         """
         daemon = rollout.daemon
         node = self._nodes.get("", node_of(pod))
@@ -142,9 +143,8 @@ class DaemonSetReconciler:
         now_ns = self._clock.monotonic_ns()
         is_early = backoff.has_ended_early(pod, node, wall_ns)
         if pod.status.phase == "Failed":
-            # The time that the pod has run is subtracted from the delay of its replacement. A pod that ended
-            # early counts as age 0, because its creation time has only whole seconds, which is too coarse for
-            # the first short delays.
+            # The replacement waits for the back-off delay minus `age_ns`. An early failure counts as age 0,
+            # because creationTimestamp has only whole seconds, which is too coarse for the shortest delays.
             age_ns = 0 if is_early else wall_ns - ns_of(pod.metadata.creationTimestamp)
             must_wait = rollout.count_failure(name, age_ns, cause, now_ns)
         else:

@@ -49,7 +49,7 @@ class _StoreReader:
     client. This class stands in for both, so it is its own `client`.
     """
 
-    # Suggested commands need no flags to select the cluster.
+    # On the command line, these are the user's --context and --server, which suggested commands repeat.
     cluster_flags: ClassVar[list[str]] = []
 
     def __init__(self, objects: ObjectStore, usage: UsageSource, permissions: CallerPermissions) -> None:
@@ -101,7 +101,8 @@ async def advise(
     """
     reader = ClusterReader(_StoreReader(objects, usage, permissions), limit=LISTED_MAX)
     try:
-        # The pod comes from no manifest file, and the simulation may not even make dry-run writes.
+        # `files` is only for objects that the command line has read from YAML files. `may_write` would allow
+        # dry-run creates.
         (result,) = await explain_scheduling(
             reader, [pod], files={}, may_write=False, compute=partial(compute_in_thread, queue_name="insight")
         )
@@ -113,7 +114,8 @@ async def advise(
         return None
     step = pb.Step(text=f"No node takes it: {describe_obstacle(result.answer)}.")
     for advice in result.answer.advice:
-        # The commands would leave out `-n` for a pod in `namespace`. With "" they always have that flag.
+        # `namespace` is the user's default namespace, which is unknown here. With "", the suggested commands
+        # always name the pod's namespace with -n.
         text, commands = describe_advice(result.answer, advice, namespace="")
         step.advice.add(text=as_sentence(text), commands=commands)
     return step

@@ -149,7 +149,7 @@ def route_status(
 ) -> Json:
     """Returns the status of a route. If `plan` is None, Orchestra's entries are removed.
 
-    refusal: why a proxy has refused one of its rules, or "".
+    refusal: why a node's HAProxy cannot serve one of the route's rules, or "".
     conflicts: its rules that are not served because older routes take precedence. A conflict's `winner` names
         the route that is served instead.
     """
@@ -181,7 +181,7 @@ def _amend_accepted(
             False, "UnsupportedValue", f"The proxy answers 500 for a rule that it cannot serve: {refusal}"
         )
     if names := sorted({conflict.host.name or "*" for conflict in conflicts if not conflict.winner}):
-        # A conflict without a winner means that the host has reached its limit of rules.
+        # A conflict has no winner if this route's rules would exceed the limit of rules for one hostname.
         message = f"Older routes have all the rules that one host may have: {', '.join(names)}"
         return ConditionValue(False, "UnsupportedValue", message)
     if conflicts:

@@ -67,8 +67,8 @@ class DefaultIngressClass(LookupPlugin["networking.Ingress"]):
         if ingress.spec.HasField("ingressClassName") or CLASS_ANNOTATION in ingress.metadata.annotations:
             return
         if defaults := await self._lookups.get_all(request, INGRESS_CLASS, only=is_default):
-            # Prefer a user's class: Orchestra's own class loses its default annotation soon after another
-            # class gets one.
+            # Prefer a user's class. Once that is marked as the default, a controller removes the mark from
+            # OWN_CLASS, but it may not have done so yet.
             others = [each for each in defaults if each.metadata.name != OWN_CLASS] or defaults
             newest = max(others, key=lambda each: each.metadata.creationTimestamp.seconds)
             ingress.spec.ingressClassName = newest.metadata.name
@@ -85,8 +85,8 @@ class MissingIngressClass(LookupPlugin["networking.Ingress"]):
 
     async def admit(self, request: "Request[networking.Ingress]") -> None:
         name = request.obj.spec.ingressClassName
-        # In a dry run, a class from the same set of manifests has not been stored, so the warning could be
-        # wrong.
+        # A dry run gets no warning: the user may be applying the IngressClass together with the Ingress, and
+        # a dry run does not store the class.
         if request.dry_run or name in ("", OWN_CLASS, request.old and request.old.spec.ingressClassName):
             return
         if await self._lookups.get_uncached(INGRESS_CLASS, name) is not None:
