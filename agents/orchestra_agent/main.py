@@ -42,8 +42,9 @@ async def run_agent(
     memory.lower_oom_score()
     with locked(settings.data_dir):
         if settings.node_log_dir is not None:
-            # Log shippers read the containers' logs from subfolders of this folder. These are created now,
-            # because the runtime hides them from containers only if they exist.
+            # Create the subfolders for containers' logs, such as /var/log/pods, before the spawner starts.
+            # The spawner keeps containers from reading other pods' logs by hiding that folder from them,
+            # which works only if the folder already exists.
             node_logs.prepare(settings.node_log_dir)
         await _restart_until_stopped(live or LiveSettings(settings), stop)
 

@@ -2,9 +2,9 @@
 
 A node is in one of two modes. With a pod network, each pod has addresses of its own, and nftables serves
 Services. Without a pod network, pods share the node's network, and a userspace proxy in the agent serves
-Services. A component called the fallback then gives each Service a loopback address. A rootless agent (one
-that is not root) combines both: its pod network is in a separate network namespace, and the proxy and the
-fallback serve Services in the machine's own network namespace.
+Services. Cluster IPs do not work then, so `Fallback` gives each Service a loopback address, and lists it in
+the pods' /etc/hosts. A rootless agent (one that is not root) combines both modes: its pod network is in a
+separate network namespace, and the proxy and the fallback serve Services in the machine's own namespace.
 
 The layout is the node's address ranges and device names, and is None without a pod network. Its `families`
 have the ranges of each IP family. It follows from the topology: the address ranges of the cluster and of all
@@ -112,8 +112,8 @@ class NodeNetwork:
         # Why this agent can never have a pod network, whatever the topology is; "" if it can.
         self._why_unsupported = prerequisites.check_agent(settings.network, runtime.isolation)
         # The value of the Node label orchestra.dev/network. PODS means a pod network, and HOST none. VXLAN
-        # means a pod network that other nodes reach only through the tunnel. That is so if --network asks for
-        # it, or if a rootless agent's namespace has a tunnel to other machines (`tunnel_source`).
+        # means a pod network that other nodes reach only through a VXLAN tunnel. That is so if --network asks
+        # for it, or if the agent is rootless and has such a tunnel (`tunnel_source` is its source address).
         self.label: str = PODS
         if self._why_unsupported:
             self.label = HOST
@@ -253,12 +253,13 @@ class NodeNetwork:
             supervisor.start("network-namespace-holder", supervise_holder)
         else:
             tasks |= {
-                # Of several nodes on one machine, one serves the machine's own connections to cluster IPs.
+                # If several nodes share a machine, a lock decides which of them routes the connections that
+                # the machine's own programs open to cluster IPs.
                 "host": self._routes.serve_host,
                 "firewall": partial(self.firewall.run, self._layout_lock),
                 "shadowed-ports": self._shadowed_ports.run,
-                # If a program of the machine listens at a loopback address, on a port that is also a pod's
-                # hostPort, this keeps nftables from redirecting the program's clients to the pod.
+                # Exempts from hostPort rules the loopback addresses at which a local program listens on the
+                # same port. Otherwise a pod with hostPort 53 would get a local DNS resolver's queries.
                 "loopback": self.pods.loopback.run,
             }
         for name, run in tasks.items():
@@ -283,8 +284,9 @@ class NodeNetwork:
 
         Returns a task that ends when the changes are in effect, or None if they already are.
         """
-        # The proxy returns None, or a task that ends when the endpoints that it has removed have sent a first
-        # byte on each of their open connections, or after a second.
+        # Stopping a pod would reset the connections that its server has not accepted yet. So the proxy may
+        # return a task that waits, for at most a second, until the pods that were just removed from Services
+        # have begun to respond on all their connections.
         proxy_drained = await self._proxy.sync()
         if self.pods.layout is None:
             return proxy_drained
@@ -316,7 +318,6 @@ class NodeNetwork:
 
     async def configure(self) -> None:
         """Brings the node's network in line with the current topology and the node's address."""
-        # The health checks are served at the node's current address.
         self.health_ports.move(self._address.value)
         if not self.is_mode_known:
             return
@@ -412,6 +413,7 @@ class NodeNetwork:
         # Only the primary IP family is checked: a firewall that blocks the second is no reason to give up
         # both.
         problem = await self.firewall.check(replace(layout, families=layout.families[:1]))
+        # The message in `problem` ends with advice on how to change the firewall, which this continues.
         return f"{problem}, and restart the agent" if problem else ""
 
     async def _configure_services(self, layout: NetworkLayout, *, sync: bool) -> None:

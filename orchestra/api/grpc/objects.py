@@ -2,10 +2,12 @@
 
 It is the gRPC counterpart of Kubernetes' REST API, and any master (control-plane server) serves it. The
 ObjectStore implements the semantics. Each handler first gets the `ObjectRepresentation` of the request's
-kind, which hides the differences between built-in and custom kinds. Its `version`, which the store calls the
-`form`, is the requested API version of a custom kind, or None for a built-in kind. Its `convert_items`
-converts encoded objects from the store's encoding to that of responses, and its `effective_namespace` is ""
-for a cluster-scoped kind.
+kind, which hides the differences between built-in and custom kinds:
+
+- `version` is the requested API version of a custom kind, or None for a built-in kind. The store's parameter
+  for it is named `form`.
+- `convert_items` converts encoded objects from the store's encoding to that of responses.
+- `effective_namespace` returns "" for a cluster-scoped kind.
 
 Most handlers return encoded responses, which `wire.py` assembles from the stored bytes without decoding them.
 An `api.Object` is a protobuf oneof that holds an object of any kind. `wrap` puts an object into one, and
@@ -46,7 +48,7 @@ from orchestra.store.objects.encoding import with_expanded_fields
 from orchestra.store.objects.verbs.patching import parse_patch
 
 # The size limit of a list page for Orchestra's own client, which accepts larger responses than other gRPC
-# clients do. Existing programs that set a limit and read only one page rely on this size.
+# clients do. Do not lower it: programs that ignore the continue token would silently get fewer objects.
 OWN_CLIENT_LIST_BYTES_MAX: Final = RESPONSE_BYTES_MAX // 2
 # Orchestra's own client gets all events of a revision in one response, up to this size. If it reconnected in
 # the middle of a revision, it would get some events twice. The 4096 bytes are for the response's other
@@ -82,8 +84,8 @@ class ObjectsService:
         return self.open_watches.count
 
     async def Kinds(self, request: api.KindsRequest, context: Context) -> api.KindsResponse:
-        # `defined` keeps the registry of kinds in step with the CustomResourceDefinitions. Wait until it has
-        # seen those that were just written through another master.
+        # Wait until `kinds` reflects all CustomResourceDefinitions, even those just written through another
+        # master. `defined` watches the definitions, and updates `kinds`.
         await self._objects.defined.catch_up()
         kinds, token = page_of((await served_kinds(self._objects.kinds, request)).kinds, request)
         return api.KindsResponse(kinds=kinds, continue_token=token)
@@ -195,8 +197,8 @@ class ObjectsService:
         if not request.field_manager:
             raise BadRequest("a patch of the type APPLY needs a field_manager")
         await representation.check_patch(request)
-        # A patch that takes much work to decode is decoded in a thread, through the queue named "decoding".
-        # The work is measured in bytes of text.
+        # A large or complex patch is parsed in a thread, so that it does not block the event loop. Calls
+        # with the same queue name, here "decoding", run one at a time.
         is_long = estimate_work_bytes(request.patch) > OFFLOAD_THRESHOLD_BYTES
         manifest = await compute_in_thread_if(is_long, partial(parse_patch, request.patch), "decoding")
         applied, _ = await self._objects.server_apply(

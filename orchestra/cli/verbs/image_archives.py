@@ -2,8 +2,8 @@
 
 `_save` writes images into a tar archive, and `_load` pushes the images of such an archive to the registry
 that the masters (control plane servers) run. `open_registry_access` opens the connections to that registry
-and to others, together with a temporary folder for blobs (`workspace`). It reports its progress through its
-second argument. `image.py` registers the commands.
+and to others, together with a temporary folder for blobs (`workspace`). It prints progress messages with the
+function that it is given, here `session.warn`. `image.py` registers the commands.
 """
 
 import contextlib
@@ -92,8 +92,8 @@ async def _load(session: Session) -> int:
                 f"warning: left out, since they have no name: {len(found) - len(named)} of the images"
             )
         for archive_name, image in named:
-            # The registry's host is dropped from the name, since nodes ask the masters only for images whose
-            # names have no host.
+            # Nodes ask the masters only for images whose names have no registry host. So quay.io/team/web is
+            # stored as quay-io/team/web, and docker.io/library/nginx as nginx.
             digest = image.descriptor.digest if archive_name.digest else ""
             name = name_in_masters_registry(archive_name)._replace(digest=digest)
             transfer_summary = await registries.send(image, name)

@@ -6,8 +6,8 @@ is built from an entry when `overview.py` first needs it, and is shared by all u
 the entry changes.
 
 The `health` of an entry or a pod is a tuple that begins with its state, and a short status text such as "3 of
-4 ready". An `ObjectName` identifies an object. Its `key` is a string for that, and its `ref` is a protobuf
-message.
+4 ready". An `ObjectName` has an object's kind, namespace and name. Its `key` has the same as one string, and
+its `ref` as a protobuf message.
 """
 
 import heapq
@@ -48,7 +48,6 @@ def card_of(index: ClusterIndex, name: ObjectName, entry: IndexEntry, fill: Card
     """Returns the cached card of an entry, or builds it. The entry's health must be known."""
     if entry.card is None:
         assert entry.health is not None
-        # The third element is the time at which the health changes even if the object does not.
         state, status, _ = entry.health
         entry.card = pb.Card(
             key=name.key, ref=name.ref, state=state, status=status, pod_count=len(entry.pods)

@@ -79,8 +79,8 @@ def targets_for(
 ) -> list[NodeTarget]:
     """Returns the kinds of nodes on these platforms, each with the oldest C library among its nodes.
 
-    `python` overrides the nodes' own versions. A kind without a Python version comes first on its platform,
-    because nodes with Orchestra 0.4.0, which report none, take the first image for their platform.
+    `python` overrides the nodes' own versions. Nodes that run Orchestra 0.4.0 report no Python version, and
+    run the first image for their platform in an index. So a kind without a Python version is sorted first.
 
     Raises: BuildError.
     """
@@ -107,8 +107,8 @@ async def warnings_of(
 ) -> list[str]:
     """Returns a warning for each kind of node that cannot run an image.
 
-    `also_needed` is a requirement that the image's index does not declare, such as a Python version. A node
-    that lacks it is warned about too, but does not refuse the image: it may have more than it reports.
+    `also_needed` is a Python version or C library that the image needs, although its index does not say so.
+    Nodes whose reported versions do not satisfy it get a warning too, but will still try to run the image.
 
     Raises: OrchestraError, OSError.
     """
@@ -135,11 +135,11 @@ async def _incompatibility(image: ImageTree, node: TargetNode, also_needed: Node
         # The image of the index that this node would run. It is an error if there is none.
         chosen = image.image_for_node(own)
     except FormatError:
-        # These annotations name the C library and the Python version that an image needs.
-        is_about_programs = any(
+        # If the images need a certain C library or Python version, report the node's versions too.
+        needs_libc_or_python = any(
             {labels.LIBC, labels.PYTHON} & set(each.descriptor.annotations) for each in image.images
         )
-        return str(own if is_about_programs else own.platform)
+        return str(own if needs_libc_or_python else own.platform)
     if also_needed and not own.satisfies(
         also_needed._replace(platform=chosen.descriptor.platform or own.platform)
     ):

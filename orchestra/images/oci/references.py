@@ -46,9 +46,10 @@ class Reference(NamedTuple):
         return self._replace(host=DOCKER_HUB, repository=repository)
 
     def names_on_nodes(self) -> tuple[str, str]:
-        """Returns the two names under which a node may list the image.
+        """Returns the two names that the image may have in a Node's status.images.
 
-        The first applies if the node has pulled it from the masters' registry, and the second otherwise.
+        For nginx:1, these are nginx:1 if the node has pulled it from the masters' registry, and otherwise
+        docker.io/library/nginx:1.
         """
         plain = self._replace(tag="") if self.digest else self
         return str(plain), str(plain.qualified())

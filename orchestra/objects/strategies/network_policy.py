@@ -47,7 +47,8 @@ class NetworkPolicyStrategy(Strategy[networking.NetworkPolicy]):
     columns = ("NAME", "POD-SELECTOR", "AGE")
     # The descriptions of the fields, for `explain` and OpenAPI.
     docs = TRAFFIC_DOCS
-    # The maximum number of JSON values in a write. A policy may have 10,000 ipBlocks, of three values each.
+    # A request is rejected if its object has more JSON values than this, counting nested objects and lists.
+    # It allows for ENTRIES_MAX peers like {"ipBlock": {"cidr": "..."}}, each of which counts as three values.
     values_max = 40_000
 
     def set_defaults(self, obj: networking.NetworkPolicy) -> None:

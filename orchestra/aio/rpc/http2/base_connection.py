@@ -70,9 +70,9 @@ class BaseConnection(asyncio.Protocol):
         self, *, client: bool, limits: Http2Limits, keepalive: Keepalive, memory: MemoryBudget | None = None
     ) -> None:
         """`memory` limits the bytes that all connections of a server buffer together."""
-        # `without_calls` means pinging even while no call is open, which only node daemons and control-plane
-        # servers do. Other clients may block their event loop, which then cannot answer pings, as in
-        # `orchestra logs | less`. With `may_stall`, they ask the server to tolerate unanswered pings.
+        # Only node daemons and control-plane servers ping even while no call is open (`without_calls`). Any
+        # other client may block its event loop, as in `orchestra logs | less`, and then cannot answer pings.
+        # With `may_stall`, it sends a custom HTTP/2 setting that asks the server to tolerate this.
         may_stall = client and not keepalive.without_calls
         self.http2 = Http2Connection(client=client, limits=limits, memory=memory, may_stall=may_stall)
         self.sender = self.http2.sender
@@ -82,9 +82,8 @@ class BaseConnection(asyncio.Protocol):
         # The peer's certificate as DER. None without TLS, or if the peer has presented none.
         self.peer_certificate: bytes | None = None
         self.origin = RequestOrigin()
-        # Whether a call of `flush` is scheduled.
         self._is_flush_scheduled = False
-        # An empty context for that callback, or the event loop would copy the current context each time.
+        # An empty context for scheduling `flush`, or the event loop would copy the current one each time.
         self._context = Context()
         self._keepalive = keepalive
         # The loop time at which data last arrived, and the loop time at which `_timer` is due.
@@ -100,7 +99,7 @@ class BaseConnection(asyncio.Protocol):
 
     @property
     def keepalive(self) -> Keepalive:
-        """The keep-alive settings that apply now. A server's handler may override them in `origin`."""
+        """The keep-alive settings in effect. Other code can override them by setting `origin.keepalive`."""
         return self.origin.keepalive or self._keepalive
 
     @property
@@ -237,8 +236,8 @@ class BaseConnection(asyncio.Protocol):
         keepalive = self.keepalive
         interval = keepalive.interval_ms / 1000
         timeout = keepalive.timeout_ms / 1000
-        # Whether an unanswered ping is tolerated, by the settings or because the peer has announced
-        # `may_stall`, as long as the peer's kernel still acknowledges TCP segments (`is_acknowledged`).
+        # If this side's settings allow it or the peer has asked for it, a peer that does not answer pings
+        # stays connected as long as its kernel acknowledges TCP segments (`is_acknowledged`).
         may_pause = keepalive.allows_pauses or self.http2.control.peer_may_stall
         # The seconds until the next check.
         wait = interval - (now - self._last_received_at)

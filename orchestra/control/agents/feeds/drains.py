@@ -6,8 +6,8 @@ kube-proxy does. On connecting, it gets a *snapshot* of all EndpointSlices, and 
 
 - The *version* counts the changes of EndpointSlices. Each agent acknowledges the version that it has applied.
 - A pod is *listed* while an EndpointSlice has it as a ready endpoint, or while it is a stand-in.
-- A *stand-in* is a terminating pod of a Service without ready endpoints, whose replacement is on its way. It
-  still gets the Service's connections, so it is not stopped until the Service has a ready endpoint again.
+- A *stand-in* is a terminating pod that still gets a Service's connections, because the Service has no ready
+  endpoint. Only a pod that its controller replaces without waiting for it to stop can be a stand-in.
 - A pod's *drain* is the wait between its deletion and its stop. It has nothing to do with `kubectl drain`.
 - A pod is *drained* when it is no longer listed, and every connected agent has applied the version that
   unlisted it. It is also drained at its deadline, after WAIT_NS_MAX. The deadline is later in a large
@@ -130,7 +130,7 @@ class Drains:
     def _forget_unlisted(self) -> None:
         """Drops the oldest entries of `_unlisted_at` beyond UNLISTED_MAX.
 
-        `pod_gone` normally removes a pod's entry, but not one that a slice's change adds after that call.
+        `pod_gone` normally removes a pod's entry. The entry leaks if the pod is unlisted only after that.
         """
         while len(self._unlisted_at) > UNLISTED_MAX:
             uid = next(iter(self._unlisted_at))
@@ -190,9 +190,10 @@ class Drains:
             until_deadline: always wait until the deadline. This is for a pod that was terminating before this
                 control plane server became the leader, because agents that have not connected to it yet may
                 route to the pod.
-            awaits_slice: also wait for an EndpointSlice that has the pod as terminating, because a slice
-                that has it as ready may still arrive.
-            delay_ns: is added to WAIT_NS_MAX. It is the longest delay that the rate limit can cause.
+            awaits_slice: also wait for an EndpointSlice that has the pod as terminating. This is for a ready
+                pod that no slice has yet: a lagging EndpointSlice controller may still add it as ready.
+            delay_ns: is added to WAIT_NS_MAX. In a large cluster, a change may wait this long before it is
+                sent to the agents.
         """
         if uid in self._drains:
             return []

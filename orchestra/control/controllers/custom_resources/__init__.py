@@ -1,5 +1,5 @@
 """The controllers of CustomResourceDefinitions.
 
-The module `definitions` has both controllers. One accepts a definition's names and marks it Established; the
-module `plans` makes those decisions. The other deletes the custom objects of a deleted definition.
+The module `definitions` has both controllers. One sets a definition's conditions NamesAccepted and
+Established, as computed by the module `plans`. The other deletes the custom objects of a deleted definition.
 """

@@ -61,13 +61,13 @@ async def irreplaceable_pod_uids(
 ) -> set[str]:
     """Returns the uids of those `pods` whose replacements their own webhook would block, because it is down.
 
-    `pods` are about to be evicted from a lost node. `cut_off_nodes` names the nodes that were lost in a mass
-    failure. Their pods count as not ready, even though their statuses may not show that yet.
+    `pods` are about to be evicted from a lost node. When many nodes are lost at once (by default 16), they
+    are in `cut_off_nodes`. Their pods count as not ready, even though their statuses may not show that yet.
     """
     namespaces = {pod.metadata.namespace for pod in pods}
     uids = set[str]()
-    # `review_dispatcher` runs admission for the store's writes, and caches the webhook configurations.
-    # `memoized` builds the index of all webhooks only once for each state of those configurations.
+    # Get the current webhook configurations from the store's admission code. `memoized` builds a WebhookIndex
+    # from them, or reuses the last one if they have not changed.
     configurations = await objects.review_dispatcher.configurations.refresh()
     for hook in configurations.memoized(WebhookIndex).all:
         if hook.spec.clientConfig.service.namespace in namespaces and not hook.spec.matchConditions:

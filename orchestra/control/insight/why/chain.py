@@ -6,14 +6,14 @@ doctor`. This module covers workloads (including Jobs and CronJobs), pods, nodes
 `route_chain.py` extends it to Services, Ingresses, Gateways and Gateway API routes.
 
 An explanation is a tree, stored as a list of "steps" with their depth. A step has one object's state, some
-sentences, advice, and its Events as "marks", whose `subject` is the Event's involved object. The states are
-WELL (healthy), BUSY (making progress), BAD (needs attention), IDLE (intentionally inactive), LEAVING (being
-deleted) and FAILED (a failed pod). A "finding" is a problem that `orchestra doctor` reports.
+sentences, advice, and its Events. The states are WELL (healthy), BUSY (making progress), BAD (needs
+attention), IDLE (intentionally inactive), LEAVING (being deleted) and FAILED (a failed pod). A `pb.Mark` is
+an Event in the dashboard's format. A "finding" is a problem that `orchestra doctor` reports.
 
-The functions `health.of_*` return an object's `state`, a short `status` text such as "3 of 4 ready", and a
-third value, unused here: when these will change even if the object does not. `sentence` capitalizes a message
-and adds a full stop, `count_text` returns a text such as "2 pods", and `command` returns an `orchestra`
-command line for an object. "The caller" is the API user who has asked for the explanation.
+The functions `health.of_*` return a tuple that begins with an object's `state` and a short `status` text such
+as "3 of 4 ready". `sentence` capitalizes a message and adds a full stop, `count_text` returns a text such as
+"2 pods", and `command` returns an `orchestra` command line for an object. "The caller" is the API user who
+has asked for the explanation.
 """
 
 from collections import Counter, defaultdict
@@ -138,7 +138,7 @@ class CauseChain:
     async def _evaluate_pods(self, pods: Iterable[core.Pod]) -> PodsWithHealth:
         evaluated = []
         for pod in pods:
-            # Lets other tasks run if long API responses have used up their share of the event loop's time.
+            # Yield now and then, so that a workload with many pods does not block the event loop.
             await yield_if_due(for_response=True)
             evaluated.append((pod, health.of_pod(pod, self._now_ns)))
         return evaluated

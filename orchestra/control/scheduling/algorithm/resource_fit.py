@@ -40,7 +40,7 @@ def shortages(shape: PodShape, node: NodeView) -> list[str]:
 class NodeReasons:
     """Caches a function that returns a node's rejection reasons, and reevaluates only changed nodes.
 
-    The reasons may depend on a node's pods, and a node may have several.
+    Gaining or losing a pod counts as a change of the node. One node may have several reasons.
     """
 
     __slots__ = ("_evaluate", "_nodes", "_position", "_unevaluated", "_units", "_view")
@@ -107,7 +107,7 @@ class CapacityCache:
     def find_node(self, among: NodeSet, start: int = 0) -> NodeView | None:
         """Returns a node with room from `among`, or None.
 
-        It tries the node numbers below `start` in descending order, and then the others from the highest.
+        It searches downward from the node number `start - 1`, and wraps around to the highest number.
         """
         if self.full:
             among &= ~self.full

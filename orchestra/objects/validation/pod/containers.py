@@ -9,8 +9,9 @@ An error added through `errors.lenient` is about a rule that Orchestra 0.4.0 did
 fails only writes through Kubernetes' REST API. Writes through Orchestra's own gRPC API succeed with a
 warning, so that existing manifests keep working.
 
-`errors.with_kubernetes_path(ours, theirs)` adds errors for which Kubernetes reports a different field path.
-Each function in `names` checks one syntax, and `errors.check` applies such a function to a value.
+`errors.with_kubernetes_path(path, kubernetes_path)` returns a view of `errors`. REST clients see an error
+that is added to it for `path` under `kubernetes_path`, the field path that Kubernetes would report. Each
+function in `names` checks one syntax, and `errors.check` applies such a function to a value.
 """
 
 from collections.abc import Mapping

@@ -37,7 +37,7 @@ def _restoring_network_namespace() -> Iterator[None]:
 class PidNamespaces(Serializable):
     """Creates PID namespaces with pause processes, and forks into them."""
 
-    # The name in the state that is handed over at an upgrade of the spawner (see `state`).
+    # To upgrade, the spawner serializes its objects for its new version. This class is stored by this name.
     STATE_NAME = "Pids"
 
     def __init__(self, program: str) -> None:
@@ -54,7 +54,7 @@ class PidNamespaces(Serializable):
 
     @classmethod
     def empty(cls) -> Self:
-        """Returns an object with default attributes, into which the handed-over state is loaded."""
+        """Returns an object with default attributes, into which serialized state is loaded at an upgrade."""
         return cls("")
 
     def open(self) -> Self:
@@ -120,7 +120,8 @@ class PidNamespaces(Serializable):
         def enter() -> None:
             if self.no_network >= 0:
                 syscalls.setns(self.no_network, syscalls.CLONE_NEWNET)
-            # The pod's root user may not traverse the directories above the program.
+            # The pod's root user might lack permission to search the program's parent directories, so change
+            # to its directory first, and run it by a relative path.
             os.chdir(os.path.dirname(self.program) or "/")
             # This makes the process root in the pod's user namespace, without privileges on the node.
             users.become_root()

@@ -42,8 +42,8 @@ class SpawnedProcess(Serializable):
     #     ending     `wait_status` is set, because it is reaped; other processes of its container may remain
     #     ended      `ended` is set, because those are gone too and the log is complete (only for a container)
 
-    # At an upgrade, the spawner hands its state to its new version (see `state.py`). That state keeps the
-    # names of earlier releases: STATE_NAME for this class, and in STATE_FIELDS for each renamed attribute.
+    # To upgrade, the spawner serializes its objects for its new version (see `state.py`). For compatibility,
+    # this class is stored as STATE_NAME, and STATE_FIELDS maps each renamed attribute to its stored name.
     STATE_NAME = "Process"
     STATE_FIELDS: ClassVar = {
         "has_pid_namespace": "apart", "pause_pid": "pause", "client_fds": "given", "request_id": "request",
@@ -80,8 +80,8 @@ class SpawnedProcess(Serializable):
         self.failure: ErrorDetails | None = None
         # The id of the agent's request, for the reply.
         self.request_id = config["id"]
-        # Commands in the container get the same environment, directory, and user and privileges (`security`).
-        # If an older spawner has started the container, `security` may lack keys.
+        # These settings are kept for the commands that are later executed in the container. `security` has
+        # the user and the privileges. After an upgrade, it lacks the keys that the old version did not know.
         self.environment = config["env"]
         self.working_directory = config["cwd"] or "/"
         self.security = config["security"]
@@ -125,7 +125,7 @@ class SpawnedProcess(Serializable):
 
     @classmethod
     def empty(cls) -> Self:
-        """Returns a record with default values, into which a handed-over state can be loaded."""
+        """Returns a record with default values, into which serialized state is loaded at an upgrade."""
         return cls("", "", 0, 0, -1, {**defaults.blank_config(), "id": 0})
 
     @property

@@ -18,7 +18,8 @@ from orchestra_agent.runtime.spawner.linux import syscalls
 _PTRACE_CONT = 7
 _PTRACE_DETACH = 17
 _PTRACE_SEIZE = 0x4206
-# These signals do not kill PID 1 while it is traced, so it would repeat the faulty instruction forever.
+# Tracing ends at one of these signals. They do not kill a PID 1 that is traced, so a program that has crashed
+# would retry the faulting instruction forever.
 _FAULTS = (signal.SIGSEGV, signal.SIGBUS, signal.SIGILL, signal.SIGFPE, signal.SIGTRAP, signal.SIGSYS)
 
 # The results of `deliver_signal`. HANDLED: the program catches the stop signal, or has set it to SIG_IGN.
@@ -54,7 +55,8 @@ def deliver_signal(pid: int, status: int, stop_signal: int) -> str:
 def stop_tracing(pid: int, status: int) -> None:
     """Detaches from a thread that waitpid(2) has reported as stopped, and delivers its signal.
 
-    This is for a container's thread or orphan that has made the spawner its tracer with PTRACE_TRACEME.
+    PTRACE_TRACEME makes the caller's parent its tracer. So the spawner unintentionally becomes a tracer if
+    that call comes from a thread of a container's main process, or from an orphan that it has adopted.
     """
     with contextlib.suppress(ProcessLookupError):
         syscalls.ptrace(_PTRACE_DETACH, pid, os.WSTOPSIG(status))

@@ -1,4 +1,4 @@
 """Pure functions, without I/O, that decide the next step of a PersistentVolumeClaim or a PersistentVolume.
 
-The package `copies` does so for the copies of a volume's data that Orchestra keeps on other nodes.
+The subpackage `copies` plans snapshots, periodic copies to a second node, and moves of volumes between nodes.
 """
