@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from orchestra.pb.core_v1_volume_pb2 import *
     from orchestra.pb.core_v1_workload_pb2 import *
 else:
-    # The middle parts of the generated modules' names. Each comes after the modules that it imports, so a
-    # search loads few extra ones.
+    # The modules `core_v1_NAME_pb2`, in the order in which `__getattr__` imports them until it finds a name.
+    # Dependencies come first, so that few modules are loaded needlessly.
     _FILES = (
         "refs",
         "container",

@@ -36,8 +36,8 @@ def check_agent(network_flag: str, isolation: str) -> str:
     if network_flag == HOST:
         return "the agent runs with --network=host"
     if not is_host_root() and not netns.pod_network.is_rootless:
-        # An ordinary user needs a user namespace first, and then a network namespace within it. The first two
-        # values say why each could not be set up. NOT_ROOT is the message if neither gives a reason.
+        # The agent could not set up its user namespace, or else the network namespace within it. Report the
+        # reason for that, or the general message NOT_ROOT if none was recorded.
         return user_ids.agent_namespace.why_not or netns.pod_network.unavailable_reason or NOT_ROOT
     if isolation != NAMESPACES:
         return "the agent runs pods without namespaces"
@@ -52,9 +52,9 @@ def check_address(layout: NetworkLayout) -> str:
         return ""
     if layout.address.version == 6:
         return "an ordinary user's pod network needs a node with an IPv4 address"
-    # A namespace that was created for a cluster on loopback has no VXLAN tunnel to other machines, and so no
-    # source address for one. A restarted agent returns to that namespace as long as its pods run there. With
-    # --stop-pods, it stops them when it exits, so that its next run can use a namespace with a tunnel.
+    # The network namespace has no VXLAN tunnel to other machines (`tunnel_source` is None) if the node had a
+    # loopback address when the namespace was created. A restarted agent reuses the namespace while pods run
+    # in it. --stop-pods stops them when the agent exits, so that its next run can get one with a tunnel.
     if not layout.address.is_loopback and netns.pod_network.tunnel_source is None:
         return "the node's address is no longer on loopback: run the agent once with --stop-pods"
     return ""
@@ -77,7 +77,8 @@ def find_overlap(layout: NetworkLayout, routes: Iterable[Route], links: Mapping[
         device = links.get(route.link, "")
         if family is None or route.protocol == ORCHESTRA_PROTOCOL or route.to.prefixlen < _PREFIX_LENGTH_MIN:
             continue
-        # A node's gateway device has the node's own address in its pod CIDR.
+        # Each agent has a gateway device, which holds the pods' gateway address. If another agent's device
+        # has a route that covers this node's gateway address, the two agents use the same pod CIDR.
         is_other_gateway = device.startswith(GATEWAY_DEVICE_PREFIX) and device != layout.names.gateway_device
         if is_other_gateway and family.gateway in route.to:
             return (

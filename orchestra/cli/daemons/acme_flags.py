@@ -1,10 +1,10 @@
 """The flags for getting TLS certificates from an ACME certificate authority, such as Let's Encrypt.
 
-`orchestra master` converts them to settings. `orchestra up`, which runs a whole cluster on this machine,
-takes the same flags, and passes them on to the masters (control plane servers) that it starts.
+They apply to the public host names of Ingresses and Gateways. `orchestra master` converts the flags to
+settings. `orchestra up`, which runs a whole cluster on this machine, takes the same flags, and passes them on
+to the masters (control plane servers) that it starts.
 
-The parameter `options` is the parsed command line. It has each flag's value in an attribute such as
-`acme_ca_file`, and `Flag.attribute` is that name.
+The parameter `options` is the parsed command line, with attributes such as `acme_ca_file`.
 """
 
 import os

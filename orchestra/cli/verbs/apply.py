@@ -51,7 +51,7 @@ async def _apply(session: Session) -> int:
     if session.options.wait and not (error_lines or changes.is_client_dry_run or changes.is_server_dry_run):
         from orchestra.client.waiting.readiness import wait_for_object
 
-        # Services come last, because the wait for a workload can explain why its pods are not ready.
+        # Wait for Services last. If pods fail, the error from waiting for their workload says why.
         for obj in sorted(objects, key=lambda obj: kind_of(obj) is SERVICE):
             # Progress lines are dropped, and only warnings are printed.
             await wait_for_object(

@@ -48,7 +48,8 @@ class DockerIgnore:
             if path.startswith(("#", "!", " ")):
                 path = f"./{path}"
             self.patterns.append(f"!{path}" if is_exception else path)
-        # Whether an exception can match inside an ignored folder, which Docker allows and git does not.
+        # Whether ignored folders must still be searched, because an exception such as `!build/app` may
+        # include a path in them again. Docker allows that, and git does not.
         self.looks_inside = any(re.match(r"!.*(/|\*\*)", each) for each in self.patterns)
 
     def ignores(self, path: str) -> bool:
@@ -63,13 +64,12 @@ def _compiled(pattern: str, *, is_exception: bool) -> re.Pattern[str]:
         token = found[0]
         rest = pattern[found.end() :]
         if token.startswith("**"):
-            # With `is_any`, `**` matches any characters, and otherwise only whole folders. `is_suffix` means
-            # that the pattern is `**` followed by plain text, such as `**.key`.
-            # Docker reads `a/**.key` as `a/**/.key`. A user who writes that pattern surely means `a/b.key`
-            # too, so here it matches more. An exception keeps Docker's narrow meaning.
-            is_suffix = not found.start() and not re.search(r"[][*?\\]", rest)
-            is_any = not rest or (token == "**" and (is_suffix or not is_exception))
-            parts.append(".*" if is_any else "(?:.*/)?")
+            # `**` normally matches only whole folders. It matches any text at the end of a pattern, and at
+            # the start if only plain text follows, as in `**.key`. Unlike in Docker, `a/**.key` also ignores
+            # `a/b.key`, as its author surely intends. But `!a/**.key` means `!a/**/.key`, as in Docker.
+            is_suffix_pattern = not found.start() and not re.search(r"[][*?\\]", rest)
+            matches_any_text = not rest or (token == "**" and (is_suffix_pattern or not is_exception))
+            parts.append(".*" if matches_any_text else "(?:.*/)?")
         elif token in ("[", "\\"):
             raise ValueError("its [ ] is malformed" if token == "[" else "it ends with a backslash")
         elif token.startswith("["):

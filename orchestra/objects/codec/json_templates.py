@@ -8,9 +8,9 @@ the values into the holes of a prepared JSON text.
 That text comes from the normal encoder, which is run on the "marked sample": a copy of the sample that has a
 unique marker in place of each variable value. So a template needs no knowledge of how fields are written.
 
-A `Schema` describes a message type, and its `direct` has that message's own fields by their protobuf numbers.
-A field's `shape` is the type of its JSON value, and its `schema` is set if that value is an object with
-fields. For a list or a map, both describe each item.
+A `Schema` describes a message type, and `schema.direct` maps each protobuf field number to its `Field`.
+`field.shape` is the type of the field's JSON value, such as STRING or TIME. `field.schema` is the schema of a
+nested object, or None. For a list or a map, `shape` and `schema` describe each item.
 """
 
 from collections.abc import Callable, Iterable

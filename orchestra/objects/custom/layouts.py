@@ -80,12 +80,13 @@ class _LayoutBuilder:
 def disallowed_nulls(node: SchemaNode, applied: Any, merged: Any, path: str) -> Iterator[Violation]:
     """Yields an error for each null in an applied configuration that the schema does not allow.
 
-    `applied` is the configuration's value at `path`, and `merged` is the value after the merge. The merge
-    also leaves a null where it has removed an object's last field. Such a null is not an error, and is pruned
-    later.
+    `applied` is the value at `path` that the client has sent, and `merged` is the result of merging it into
+    the stored object. Only the client's nulls are errors. `merged` may have others, where the merge has
+    removed all fields of a nested object, and those are pruned later.
     """
     if isinstance(merged, list) and node.items is not None:
-        # `step` returns the key by which a merged item is matched with its applied item.
+        # Pair each merged item with the applied item that has the same values in the list's key fields.
+        # `layout.step(item)` returns those values as a string.
         layout = Layout((list,), "list", keys=dict.fromkeys(node.list_keys))
         by_key = {layout.step(item): item for item in applied} if node.list_keys and applied else {}
         for index, item in enumerate(merged):

@@ -1,9 +1,8 @@
 """The rules for writing a custom object, in addition to the rules for all metadata.
 
 They cover the status subresource, validation against the schema, and warnings about finalizers.
-`orchestra.store.objects.custom.operations` calls them with objects in the request's API version. The argument
-`form` describes the custom kind in that version, including its schema. An object's "content" is its JSON
-without apiVersion, kind and metadata.
+`orchestra.store.objects.custom.operations` calls them with objects in the request's API version. An object's
+"content" is its JSON without apiVersion, kind and metadata.
 
 Source: k8s.io/apiextensions-apiserver/pkg/registry/customresource.
 """
@@ -39,7 +38,7 @@ def _parse_content(content: bytes) -> dict[str, Any]:
 
 
 def violations(
-    form: CustomVersion,
+    crd_version: CustomVersion,
     new: "custom.CustomObject",
     old: "custom.CustomObject | None",
     *,
@@ -51,15 +50,15 @@ def violations(
     `old` is None for a create. `status_only` is set for a write to the status subresource.
     """
     document = _document_for_schema(new)
-    errors = form.schema.validate(
+    errors = crd_version.schema.validate(
         document,
         None if old is None else _document_for_schema(old),
         status_only=status_only,
         warnings=warnings,
     )
-    # `form.scale` has the paths of the fields that the scale subresource exposes, such as the replicas.
-    if form.scale is not None:
-        errors += form.scale.violations(document, status_only=status_only)
+    # `scale` has the paths of the fields that the scale subresource exposes, such as the replicas.
+    if crd_version.scale is not None:
+        errors += crd_version.scale.violations(document, status_only=status_only)
     return errors
 
 

@@ -5,8 +5,9 @@ command `orchestra doctor` and for the dashboard. A finding is a fault with its 
 keeps the cluster from working. Orchestra can replicate such a volume by copying it to other nodes, and can
 fail over to a copy if the volume's node is lost.
 
-The annotation FAILURE says why the volume's node cannot provide it. FOUND is a notice about data that was
-recovered from a node's disk. NO_FAILOVER says why the volume cannot fail over.
+The annotation FAILURE says why the volume's node cannot provide it, and NO_FAILOVER why the volume cannot
+fail over. FOUND is set if a node had newer information about the volume than the cluster's store, as after
+the store is restored from a backup. It tells the user what was recovered from that node.
 """
 
 from collections.abc import Iterator, Sequence
@@ -21,11 +22,7 @@ from orchestra.pb import storage
 
 
 def volume_findings(all_volumes: Sequence[storage.PersistentVolume]) -> Iterator[Finding]:
-    """Yields a finding for each volume that is unavailable, or whose replication or failover is broken.
-
-    A volume that was recovered from a node's disk, after the cluster's store was restored from an older
-    backup, also gets a finding.
-    """
+    """Yields findings for volumes that are unavailable, were recovered, or cannot be copied or fail over."""
     for volume in all_volumes:
         # Skip the volumes that are on no node, and those whose data is about to be deleted.
         if volumes.node_of(volume) and not volumes.is_marked_for_erasure(volume):

@@ -17,8 +17,8 @@ from orchestra.base.errors import BadRequest
 _CURVE: Final = ec.SECP256R1()
 _PUBLIC_KEY_BYTES: Final = 33
 _SUITE: Final = hpke.Suite(hpke.KEM.P256, hpke.KDF.HKDF_SHA256, hpke.AEAD.AES_256_GCM)
-# HPKE's `info`, which binds a ciphertext to its use. The keyring is the set of the cluster's secret keys,
-# which is encrypted for each master.
+# HPKE's `info`, a label that must be the same for encrypting and decrypting. `wrap` mainly encrypts the
+# cluster's secret keys (its "keyring") with the public key of each master (control plane server).
 _PURPOSE: Final = b"orchestra keyring"
 
 

@@ -6,9 +6,10 @@ This is a state machine without I/O, which `speaker.py` drives. As in VRRP witho
 each side of a partition gets a holder. To *announce* an address is to send a gratuitous ARP or NDP message.
 
 A holder is *deaf* if it can send but not receive. It cannot distinguish that from a quiet link, so it
-advertises its *silence*: the number of intervals since its interface last received any packet. A candidate
-that sees a silence broadcasts a *ping*. If the silence keeps growing despite that, the others ignore the
-holder's claims. A ping is an advertisement too, and *frame* here always means an advertisement on the link.
+advertises its *silence*: the number of intervals since its interface last received any packet. If that is
+above 0, a candidate broadcasts a *ping*, an extra advertisement that gives the holder something to receive.
+If the silence keeps growing nevertheless, the others ignore the holder's claims. A *frame* here always means
+an advertisement on the link.
 
 A *block* is the 256 addresses that share a prefix (an address without its last byte). Sets of addresses are
 `Blocks`, which map each prefix to a bitmap, in which bit N stands for the address whose last byte is N. All
@@ -33,11 +34,11 @@ _REPEATS_MS: Final = (INTERVAL_MS, 1000, 3000)
 # Announcements are also repeated at this interval. During a partition, another holder may have overwritten
 # the neighbours' ARP caches and then gone away.
 _REFRESH_MS: Final = 10_000
-# How long a silence of at least _DEAF_SILENCE is still advertised after it has ended. When a partition heals,
-# its two holders compare their silences within this time.
+# After a silence of at least _DEAF_SILENCE, an agent that receives packets again keeps advertising the old
+# value for this long. So when a partition heals, the holder that was cut off still loses to the other one.
 _SILENCE_KEPT_MS: Final = 1000
 _SILENCE_MAX: Final = 0xFFFF
-# A holder is deaf when its silence has this many intervals, and it has missed this many frames in that time.
+# A holder is deaf once its silence is at least _DEAF_SILENCE and `_SilentHolder.misses` is _DEAF_MISSES.
 _DEAF_SILENCE = 3
 _DEAF_MISSES = 2
 # The limit on remembered claims, and separately on remembered silent holders.
@@ -81,8 +82,8 @@ class _SilentHolder:
     silence: int = 0
     # When this record is dropped, unless another advertisement renews it.
     expires_at: int = 0
-    # `Election._frame_count` just after its last advertisement. A higher count means that it should have
-    # received a frame since.
+    # The value of `Election._frame_count` just after the holder's last advertisement. If that counter has
+    # grown since, another frame was broadcast, which the holder should have received.
     frame_count: int = 0
     # How often its silence has grown although it should have received a frame.
     misses: int = 0
@@ -117,7 +118,7 @@ class Election:
         self._advertise_at = 0
         # When the interface last received a packet.
         self._received_at = 0
-        # The silence in this agent's last advertisement, and until when it is kept if it is long.
+        # The silence in this agent's last advertisement, and when _SILENCE_KEPT_MS ends for that value.
         self._silence = 0
         self._silence_until = 0
         # By the holder's identity.

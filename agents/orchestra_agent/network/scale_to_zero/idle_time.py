@@ -65,7 +65,7 @@ def _ms_since_last_use(
             # USED_SECONDS is the full timeout of an element.
             ages_ms[key] = max(0, USED_SECONDS * 1000 - left_ms)
     return {
-        # If a frontend has no element yet, the agent is about to add it. That counts as a use.
+        # A frontend is missing from the set until the agent has updated nftables. It counts as just used.
         name: min(ages_ms.get(_element_key(each), 0) for each in watched.frontends)
         for name, watched in services.items()
     }

@@ -125,7 +125,7 @@ class DatagramPort:
             # The flow to a removed endpoint is closed only now, at the client's next datagram, so that the
             # endpoint's last reply could still arrive.
             flow.close()
-        # The client's IP address is for session affinity. `tried` would have the endpoints to exclude.
+        # The client's IP address is for session affinity. An empty `tried` excludes no endpoint.
         endpoint = balancer.choose(client[0], tried=set(), now=asyncio.get_running_loop().time())
         return None if endpoint is None else _Flow(self, client, balancer, endpoint)
 
@@ -145,7 +145,8 @@ class _Flow:
         self, port: DatagramPort, client: _SocketAddress, balancer: PortBalancer, endpoint: Address
     ) -> None:
         if endpoint.host.startswith("127."):
-            # A program that listens on 0.0.0.0 answers from 127.0.0.1, which a connected socket would refuse.
+            # A server bound to 0.0.0.0 replies from 127.0.0.1, even to a datagram for 127.0.0.2. A socket
+            # connected to 127.0.0.2 would drop that reply, so this one stays unconnected.
             self._socket = datagram_socket("127.0.0.1", 0)
             self._socket.setsockopt(socket.IPPROTO_IP, _IP_RECVERR, 1)
         else:
@@ -160,8 +161,8 @@ class _Flow:
         port.clients[client] = self
         # The balancer counts the flow as a connection from `connecting` until `disconnected`.
         balancer.connecting(endpoint)
-        # A terminating pod is not stopped until it has answered its new connections. Many UDP protocols never
-        # answer, so a flow counts as answered at once.
+        # The agent delays stopping a pod until the pod has sent a first byte on each of its connections. Many
+        # UDP protocols never reply, so mark the flow as answered now, to keep it from causing that delay.
         balancer.answered(endpoint)
         asyncio.get_running_loop().add_reader(self._socket.fileno(), self._read)
 

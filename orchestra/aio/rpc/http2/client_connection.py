@@ -68,8 +68,8 @@ class ClientConnection(BaseConnection):
         """Returns once a ping stays unanswered and no other data arrives, or the connection is lost.
 
         It pings even while data arrives from the server, because the network may work in only one direction.
-        A client that knows several servers uses this to decide when to try another one. So the `probe_*`
-        times of `keepalive`, which apply here, are shorter than those of the ordinary keep-alive.
+        A client that knows several servers uses this to decide when to try another one. It gives up after
+        `keepalive.probe_timeout_ms`, before the ordinary keep-alive would close the connection.
         """
         while self.transport is not None:
             now = self.loop.time()
@@ -81,11 +81,10 @@ class ClientConnection(BaseConnection):
                 await asyncio.sleep(keepalive.probe_interval_ms / 1000)
                 continue
             left = max(self._probe_sent_at, self._last_received_at) + keepalive.probe_timeout_ms / 1000 - now
-            # `is_uploading` means that much data is queued for a server that acknowledges it, which delays
-            # the ping. `has_unread` means that the socket holds received data, which may include the answer.
+            # Keep waiting if the ping may be stuck behind a large upload that is making progress, or if the
+            # answer may be among the unread data in the socket.
             if left <= 0 and not is_uploading(self.transport) and not has_unread(self.transport):
                 return
-            # While data is still being sent or waits to be read, check again after a quarter of the timeout.
             await asyncio.sleep(max(left, keepalive.probe_timeout_ms / 4000))
 
     def close_when_idle(self) -> None:
@@ -110,8 +109,8 @@ class ClientConnection(BaseConnection):
     def slices_reads(self) -> bool:
         """Whether a large read is parsed over several event loop iterations.
 
-        That is needed only with many open calls, because then each message wakes a different task.
-        BATCH_SIZE is the number of streams that may be handled without a pause for other tasks.
+        With more than BATCH_SIZE open calls, one read could wake so many tasks that they would delay all
+        other work in the event loop. With fewer calls, a read is parsed at once.
         """
         return len(self.http2.streams) > BATCH_SIZE
 
@@ -145,10 +144,10 @@ class ClientConnection(BaseConnection):
         super().connection_lost(error)
 
     def flush_after_poll(self) -> None:
-        """Flushes after the event loop has polled the socket once more, for a call on an idle connection.
+        """Like `flush_soon`, but one event loop iteration later. Used for a new call on an idle connection.
 
-        The server may have closed the connection while this process was busy or suspended. The poll finds
-        that out first, so the call counts as not sent, and can be retried.
+        The server may have closed the connection while this process was busy or suspended. The delay lets the
+        event loop notice that before anything is written, so the call counts as not sent, and can be retried.
         """
         self.loop.call_soon(self.flush_soon)
 

@@ -1,9 +1,10 @@
 """The TLS layer of Orchestra's own gRPC client and server, built on `ssl.MemoryBIO`.
 
 It is used instead of asyncio's TLS support. It lets a server start TLS after it has seen a connection's first
-bytes, keeps buffers small, and reports why a handshake has failed. In those messages "it" is the peer,
-because they are shown after the peer's address. `causes` has the messages that other modules share, and
-`cause_of` returns the message for an SSLError. An `ExplainedConnectionError` carries such a message.
+bytes, keeps buffers small, and reports why a handshake has failed.
+
+The error messages call the peer "it", as in "cannot connect to HOST: it does not speak TLS". Some are
+constants in the module `causes`, and `cause_of` turns an SSLError into such a message.
 """
 
 import asyncio

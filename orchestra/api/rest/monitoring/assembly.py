@@ -2,9 +2,9 @@
 
 `orchestra.api.rest.assembly` calls it when it assembles a master's REST API.
 
-The arguments of a `RestRoute` are the API version, the resource, the kind, and a function that returns the
-kind's protobuf class (`message`), or None if no object is sent. `is_stream` marks long-running requests,
-which have no deadline. `with_admission` makes a handler run only if admission control allows the request.
+A `RestRoute` takes the API version, the resource, the kind, and `message`, a function that returns the kind's
+protobuf class. A route that transfers no API objects has `message=None`. `is_stream` marks long-running
+requests, which have no deadline. `with_admission` runs a handler only if admission control allows it.
 """
 
 from orchestra.api.requests.pod_streams import PodStreams
@@ -21,7 +21,7 @@ from orchestra.store.objects import ObjectStore
 def add_monitoring(
     routes: Routes, objects: ObjectStore, usage: MetricsService, pod_streams: PodStreams
 ) -> None:
-    """Adds the routes. `usage` has the use of CPU and memory, and `pod_streams` opens streams to nodes."""
+    """Adds the routes. `usage` provides CPU and memory metrics, and `pod_streams` opens streams to nodes."""
     api = UsageApi(usage, objects.clock)
     version = "metrics.k8s.io/v1beta1"
     node_handlers = {"get": api.nodes, "list": api.nodes}

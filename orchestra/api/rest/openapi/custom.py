@@ -38,8 +38,9 @@ class SchemaConverter:
 
     major: the version of OpenAPI, 2 or 3.
     object_fields: the schemas of apiVersion, kind and metadata.
-    encode: is applied to each nested schema as soon as it is converted. If the document is served as protobuf
-    instead of JSON, it serializes the schema, so that no large one is left to serialize in a single step.
+    encode: is called with each converted nested schema, and its result takes that schema's place. For a
+        protobuf document it serializes the schema, since serializing everything at the end would block other
+        tasks for too long. For a JSON document it is `unchanged`.
     """
 
     def __init__(self, major: int, object_fields: Json, encode: Callable[[Json], Steps]) -> None:
@@ -111,7 +112,7 @@ class SchemaConverter:
 
 
 def unchanged(schema: Json) -> Steps:
-    """The `encode` for a JSON document: returns the schema unchanged, without a pause."""
+    """Returns the schema unchanged, without a pause."""
     yield from ()
     return schema
 

@@ -62,7 +62,7 @@ class LocalApisReconciler:
         objects = self._objects
         # Wait until this master knows the kinds of all stored CustomResourceDefinitions.
         await objects.defined.catch_up()
-        # `resources()` has each kind once for each API version that serves it, and `stored` is that kind.
+        # Each resource is one served API version of a kind. `each.stored` describes the kind itself.
         custom = (each for each in objects.kinds.resources() if not each.stored.is_built_in)
         wanted = {*BUILT_IN_PRIORITIES, *(f"{each.version}.{each.group}" for each in custom)}
         # This name stays free for the APIService that metrics-server's manifests create.
@@ -72,8 +72,8 @@ class LocalApisReconciler:
             if existing.metadata.labels.get(AUTOMANAGED_LABEL) != "true" or name in BUILT_IN_PRIORITIES:
                 continue
             if name not in wanted:
-                # The options require the object's uid, and `unless_gone` ignores that it was deleted or
-                # replaced.
+                # The delete has the uid as a precondition. It is no error if the APIService has been deleted
+                # or recreated meanwhile.
                 await unless_gone(objects.delete(API_SERVICE, "", name, delete_options(existing)))
                 continue
             spec = _local_api_service(name).spec

@@ -2,8 +2,8 @@
 
 This *target* (spec.scaleTargetRef) is a built-in or custom object in the cluster's own store, or an object of
 an aggregated API server, whose kind is a `RemoteKind`. A `Resource` is one served API version of a kind in
-that store. Its `stored` is the kind as the store has it, whatever the version, and its `scalable` is whether
-it has the scale subresource.
+that store. `resource.stored` describes the kind itself, and is the same for all of its versions.
+`resource.scalable` is whether the version has the scale subresource.
 """
 
 from typing import Final
@@ -61,12 +61,12 @@ class ScaleTargets:
             # cache of the CustomResourceDefinitions, has not seen it yet.
             await self._objects.defined.catch_up()
         resource = self.resource(reference)
-        # Otherwise the right to create an autoscaler would reach beyond its namespace.
+        # A user who may create autoscalers in one namespace must not be able to scale cluster-scoped objects.
         if not resource.namespaced:
             raise NotFound(f"a {reference.kind} is in no namespace, so an autoscaler cannot scale it")
         if isinstance(resource, RemoteKind):
-            # The context variable AUTHOR has the controller on whose behalf this task runs. `waiting` makes
-            # that controller start another worker while this one waits for the remote server.
+            # The remote server may be slow. During this block, the controller's worker pool may start another
+            # worker for the other autoscalers. The context variable AUTHOR identifies the current controller.
             with AUTHOR.get().waiting():
                 return await self._apis.client.scale(resource, namespace, reference.name)
         return await self._objects.scale(resource.stored, namespace, reference.name, _version(resource))

@@ -2,17 +2,17 @@
 
 This serves the purpose of kube-scheduler's queueing hints. The pods stay in the SchedulingQueue meanwhile.
 Here they are grouped by "shape" (the fields that affect scheduling), and after a change each group is checked
-once, instead of each pod. A group that fits "releases" one pod at a time to the queue, so that space for one
-pod costs one attempt, however many pods wait.
+once, instead of each pod. If a group fits a node, only its first pod is "released": returned for a retry. The
+next one follows if the group still fits afterwards. So room for one pod does not cause a retry of them all.
 
 A pod's "key" is its namespace/name. A "pass" checks all groups that some changes may have helped. It may take
 several calls of `pods_to_retry`, which the scheduler makes between its scheduling attempts.
 
 The `SchedulingCycle` runs the filters and scores. Its `fits` says whether any node passes all filters, and
 its `choose` picks a node or reports the `reasons` why none fits. Its `view` is the scheduler's model of the
-cluster. The view's `version` grows with each change that may affect a filter, and its `openings` is a log of
-the changes that may have freed capacity. "Rules" are pod affinity, anti-affinity and topology spread, and the
-view's `topology` counts the pods that match them.
+cluster. `view.version` grows with each change that may affect a filter. `view.openings.position` grows only
+with changes that may free capacity, unlike placing a pod. "Rules" are pod affinity, anti-affinity and
+topology spread, and `view.topology` counts the pods that match them.
 """
 
 from collections.abc import Callable, Iterator
@@ -43,7 +43,7 @@ class _ShapeGroup:
     reasons: tuple[tuple[str, int], ...]
     # Whether nodes have changed since `reasons` was computed.
     is_outdated: bool = False
-    # The keys of the labels that the pods have, but that were removed from `shape` since no rule read them.
+    # The keys of the pods' labels that `shape` omits, because no rule used them when the pods were added.
     dropped_label_keys: set[str] = field(default_factory=set)
     # Each pod's item in `order`, by the pod's key.
     pods: dict[str, tuple[int, int, str]] = field(default_factory=dict)

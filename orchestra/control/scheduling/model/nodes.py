@@ -159,10 +159,10 @@ class NumberedNodes:
         # None stands for a number that is free.
         self.by_number: list[NodeView | None] = []
         self.all: NodeSet = 0
-        # For each image name, the nodes that have the image, by its size in bytes on the node.
+        # Which nodes have each image: {image name: {size in bytes that the nodes report: NodeSet}}.
         self.images: dict[str, NodesByValue] = {}
-        # Interrupts a scheduling decision that computes for too long, by raising DecisionPaused from `spend`.
-        # The scheduler then queues the pod again. All caches of a ClusterView share this budget.
+        # Limits the computation for one pod. When it is used up, `work_budget.spend` raises DecisionPaused,
+        # and the scheduler queues the pod again. All caches of a ClusterView share this budget.
         self.work_budget = WorkBudget()
         # Logs the numbers of the nodes that have changed. Changes of their pods do not count.
         self._changes = ChangeLog()

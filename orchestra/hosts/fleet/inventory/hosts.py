@@ -59,8 +59,8 @@ class Inventory:
     # The fleet's name, or "" if none is given.
     name: str = ""
     hosts: tuple[InventoryHost, ...] = ()
-    # The hosts of an Ansible inventory that were skipped because they have no role, for a warning. Each key
-    # is a comma-separated list of Ansible groups, and its value has the targets of the hosts in those groups.
+    # The hosts of an Ansible inventory that were skipped because they have no role, so that the user can be
+    # warned. They are listed by their Ansible groups, as in {"db, web": ["host1", "host2"]}.
     left_out: Mapping[str, Sequence[str]] = field(default_factory=dict, compare=False)
 
 

@@ -66,7 +66,7 @@ def built_in_plugins(
         DefaultIngressClass(lookups),
         # Warns if an Ingress names a class that does not exist.
         MissingIngressClass(lookups),
-        # Compiles the CEL expressions of a policy or webhook in a thread, ahead of their validation.
+        # Compiles a policy's or webhook's CEL in a thread, so that validating it does not block the loop.
         CompiledExpressions(),
         # Refuses ServiceCIDRs with conflicting address ranges.
         ServiceRanges(lookups),

@@ -45,9 +45,8 @@ CONFIGURATION_KINDS: Final[tuple[Kind, ...]] = (
     VALIDATING_ADMISSION_POLICY_BINDING,
 )
 STAMP_KEY: Final = b"/registry/ranges/admission"
-# The operation that the write of a configuration adds to its transaction. A `ReservationSet` holds such extra
-# operations, which usually reserve or release a unique value. This one does neither: `released` is just the
-# field for operations that need no comparison.
+# Added to the transaction that writes a configuration, so that the stamp changes. It reserves and releases
+# nothing: a `ReservationSet` carries a write's extra operations, and `released` holds the unconditional ones.
 STAMP_WRITE: Final = ReservationSet(released=(Put(STAMP_KEY, b""),))
 
 

@@ -109,8 +109,8 @@ class Journal:
         # own snapshots, and the removal of old segments, do not change it. A `Configuration` is a set of
         # members.
         self._mark = SnapshotMark(0, 0, Configuration(frozenset()))
-        # For each segment, oldest first: an upper bound of the indexes of its entries that have not been
-        # replaced. The segment can be removed once a snapshot includes that index.
+        # For each segment, oldest first, its "end": an index at least as high as that of its last entry, not
+        # counting replaced entries. The segment can be removed once a snapshot includes that index.
         self._segment_ends: list[int] = []
 
     @property
@@ -152,8 +152,8 @@ class Journal:
         heads = self._read_segment_heads()
         # Replay starts at the last segment that begins before the snapshot's last entry.
         start = max((at for at, head in enumerate(heads) if head.last_index < snapshot.index), default=0)
-        # A segment before `start` is not replayed: its last index is in the head of the next one. `_Replay`
-        # fills in the ends of the segments from `start` on.
+        # For the segments before `start`, take the end from the next segment's head. The others begin at 0,
+        # and `_Replay` updates them as it reads their entries.
         self._segment_ends = [head.last_index for head in heads[1:]] + [0]
         self._segment_ends[start:] = [0] * (len(heads) - start)
         replay = _Replay(self._wal, heads[start], self._segment_ends)

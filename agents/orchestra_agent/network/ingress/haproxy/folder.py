@@ -1,7 +1,7 @@
 """Reads and writes the folder with the ingress proxy's HAProxy configuration. `proxy.py` calls it.
 
 The agent (the node daemon, like the kubelet) configures a HAProxy that serves Ingresses, and that keeps
-running when the agent restarts. The *next agent* and an *earlier agent* are its later and earlier processes.
+running when the agent restarts. The *next agent* is the agent after a restart, an *earlier agent* before one.
 
 Each state of the configuration (a `ProxyState`) has a random id, its stamp, and a subfolder named after that
 stamp. The symbolic link `current` points to the newest subfolder. HAProxy makes that its working directory
@@ -121,9 +121,9 @@ class ConfigFolder:
             if name.startswith(_PREFIX) and name not in (new.name, previous):
                 shutil.rmtree(self._path / name)
         self._keep_only("certificates", {file.rpartition("/")[2] for file in state.pems})
-        # "admin" and "master" are HAProxy's control sockets, and each HAProxy frontend has a socket too. The
-        # agent holds requests for a Service that has been scaled to zero, and later hands them back to
-        # HAProxy through the socket with the name RELEASED.
+        # Delete the sockets that HAProxy no longer uses. It needs its control sockets "admin" and "master",
+        # one for each frontend, and RELEASED, where it accepts requests that the agent has delayed while
+        # their Service was scaled to zero.
         self._keep_only("sockets", {"admin", "master", RELEASED, *state.frontends})
 
     def _keep_only(self, folder: str, names: set[str]) -> None:

@@ -6,7 +6,7 @@ An *ordered* set, with the podManagementPolicy OrderedReady, starts and stops it
 and is not being deleted.
 
 An ordinal's pod always has the same name, so its replacement cannot be created while it exists.
-`objects/pods/fencing.py` defines when the object of a pod may be removed from the store.
+A pod on an unreachable node keeps existing until it has certainly stopped (see `objects/pods/fencing.py`).
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -51,7 +51,8 @@ class StatefulSetObserved:
     pods: Sequence[core.Pod]
     # The set's revisions, oldest first. The last one has the template that is in the set's spec.
     history: Sequence[apps.ControllerRevision]
-    # How many pods ended so soon after their creation that their replacements have to wait for a back-off.
+    # How many missing pods must not be created yet. They are in a back-off, because the pods that they
+    # replace ended soon after their creation.
     held: int = 0
 
     @property
@@ -73,8 +74,8 @@ class StatefulSetPlan:
     actions: PodActions
     # The wall time at which the next ready pod becomes available.
     requeue_at_ns: int | None = None
-    # The ordinals of the pods that wait for an earlier pod to become available. The retention policy for
-    # PersistentVolumeClaims is not applied to them yet.
+    # The ordinals of the existing pods that wait for an unavailable pod. Their PersistentVolumeClaims must
+    # not yet get an owner reference that would have them deleted sooner.
     waiting: Collection[int] = ()
 
 
@@ -98,9 +99,9 @@ def plan(observed: StatefulSetObserved, now_ns: int) -> StatefulSetPlan:
     delete = [*ordinals.to_scale_down(), *ordinals.to_replace(len(create))][:PODS_PER_RECONCILE_MAX]
     active = [pod for pod in ownership.owned if is_active(pod)]
     waiting = ordinals.waiting()
-    # A surplus pod that the scale-down has not reached is kept even if it has finished. The retention policy
-    # `whenScaled: Delete` makes a pod the owner of its PersistentVolumeClaims, so that they are deleted with
-    # it. That has not been done for this pod yet, so removing it now would leave its claims behind.
+    # Keep a finished surplus pod while it is waiting. With the retention policy `whenScaled: Delete`, a pod
+    # becomes the owner of its PersistentVolumeClaims only when it stops waiting. If it were removed before
+    # that, its claims would not be deleted with it.
     kept = waiting.intersection(ordinals.surplus)
     finished = [
         pod for n, pod in ordinals.pods.items() if is_finished(pod) and not is_deleting(pod) and n not in kept
@@ -136,10 +137,10 @@ class _Ordinals:
         self.surplus = sorted((n for n in pods if n not in self._wanted), reverse=True)
 
     def waiting(self) -> set[int]:
-        """Returns the ordinals of the pods that an ordered set has not reached yet.
+        """Returns the ordinals of the existing pods that wait for an unavailable pod of an ordered set.
 
-        The set goes through its ordinals in order, and stops at the first one without an available pod. That
-        pod counts as reached only while it is pending. The surplus pods come after all desired ones.
+        These are all pods from the first desired ordinal without an available pod onwards, and all surplus
+        pods. The pod at that first ordinal is left out if its phase is Pending.
         """
         if not self._is_ordered or not self._unavailable_count:
             return set()
@@ -215,7 +216,7 @@ def new_pod(observed: StatefulSetObserved, ordinal: int) -> core.Pod:
     revision = observed.update
     template = observed.owner.spec.template
     if ordinal not in _updated_ordinals(owner):
-        # This is None if the revision holds other data than a pod template, as a third party's may.
+        # This is None if the revision has no pod template, which can happen if another program created it.
         old_template = template_in(observed.current)
         if old_template is not None:
             revision = observed.current
