@@ -29,8 +29,8 @@ class DiskDemand(NamedTuple):
 
     node: str
     folder: str
-    # Whether the class of one of the claims has the rule "reserved". If so, the declared sizes of the volumes
-    # of "measured" classes count against the disk too, and not only those of "reserved" classes.
+    # Whether one of the claims has a "reserved" class. Existing volumes of "reserved" classes always count
+    # against the disk with their declared sizes. If this is true, those of "measured" classes do too.
     reserves: bool
     # The node's allocatable ephemeral-storage in bytes, which is the size of the disk of VOLUMES_FOLDER.
     allocatable: int
@@ -247,8 +247,8 @@ class CapacityTracker:
             return demand.allocatable, self.free_bytes.get(demand.node, UNLIMITED)
         folders = self._folders.get(demand.node)
         if folders is None or (demand.folder in folders and demand.folder not in self._nodes_with_folder):
-            # If the folder is missing on every node, any node may be chosen. Its agent then reports the
-            # missing folder on the pod.
+            # The node's agent measures no folders, or the folder exists on no node. In the latter case the
+            # pod is scheduled anyway, and the user gets the agent's error that the folder is missing.
             return UNLIMITED, UNLIMITED
         # The folder of a new class has no space until its first measurement arrives.
         return folders.get(demand.folder, (0, 0))

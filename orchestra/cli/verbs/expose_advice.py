@@ -89,6 +89,7 @@ def advice_lines(
     if outcome.why_not == NO_CERTIFICATE:
         yield f"  `orchestra certificate list -n {metadata.namespace}` shows the state of its certificate."
     elif outcome.why_not == NO_ANSWER:
+        # "proxy" names the source of the traffic: the nodes' HTTP proxy for Ingresses.
         command = f"orchestra can-reach -n {metadata.namespace} proxy svc/{route.service} {port}"
         yield f"  `{command}` shows whether a network policy blocks it."
 

@@ -80,7 +80,10 @@ class LinkedElection:
             self._changed = asyncio.Event()
 
     async def won(self) -> LinkedTerm:
-        """Waits until this master leads, in a term in which no process has run the controllers yet."""
+        """Waits until this master leads, and returns the term in which this child may run the controllers.
+
+        The parent never hands out a term twice, so that the store rejects late writes of a crashed child.
+        """
         guards, self._is_after_planned_stop = await self._link.call("wait_for_term")
         return LinkedTerm(self._link, guards, self.leadership_uncertain)
 
@@ -89,10 +92,10 @@ class LinkedElection:
         await self._changed.wait()
 
     def consume_planned_stop(self) -> bool:
-        """Returns whether this master leads as the first one after all masters were stopped on purpose.
+        """Returns whether the term from the last `won` is the first after a graceful stop of all masters.
 
-        The control plane asks at the start of a term. If so, it does not treat absent nodes as crashed, since
-        they may have been shut down meanwhile. The parent sends the answer with each term, in `won`.
+        If so, the nodes were probably shut down too, so one that has not reconnected does not count as
+        crashed. The call changes nothing here: the parent has already cleared its own flag.
         """
         return self._is_after_planned_stop
 

@@ -26,14 +26,16 @@ from orchestra.objects.validation.workload.scale_to_zero import (
     validate_sleeping,
 )
 
-# The most warnings that are taken from a strategy. Some are about pairs of items, so there could be millions.
+# The most warnings that are taken from a strategy. There could be millions: for example, a pod gets one for
+# each pair of overlapping file paths in a volume.
 WARNINGS_MAX = 200
 
 
 def validate_as_sent(obj: ApiObject, old: ApiObject | None) -> list[Violation]:
-    """Validates an object as the client sent it, before defaults or values from `old` hide its errors.
+    """Validates an object as the client sent it, for errors that defaulting would hide.
 
-    These violations are lenient: they reject a write through the REST API, and are only warnings over gRPC.
+    An example is an explicit "" in a Job's completionMode. These violations are marked as "lenient": the REST
+    API rejects the write, as Kubernetes does, but Orchestra's own gRPC API accepts it with a warning.
     """
     errors = FieldErrors()
     strategy_of(kind_of(obj)).validate_before_defaults(errors.lenient, obj, old)

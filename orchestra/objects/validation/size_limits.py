@@ -2,9 +2,8 @@
 
 Controllers, the scheduler and caches process these items one by one whenever the object changes, and
 meanwhile block the event loop of the control plane server. Kubernetes has no such limits. Ours are several
-times higher than any known workload needs. The object store calls `exceeded_size` only for an object that is
-large enough to be processed in a thread (about 32 KiB), and rejects the write as "Request entity too large"
-if it exceeds a limit.
+times higher than any known workload needs. The object store calls `exceeded_size` only for objects of about
+32 KiB or more, and rejects a write that exceeds a limit as "Request entity too large".
 """
 
 from collections import Counter
@@ -86,8 +85,8 @@ _LIMITS: Final = {
     ("ServiceSpec", "loadBalancerSourceRanges"): _ADDRESSES,
     ("LoadBalancerStatus", "ingress"): _ADDRESSES,
 }
-# These messages are not searched. The peers of a NetworkPolicy are compiled in a thread rather than on the
-# event loop, and a schema has no limited fields.
+# Nothing inside these messages is counted. The selectors in a NetworkPolicy's peers are processed in a
+# thread, so they do not block the event loop. A CRD's JSONSchemaProps contains none of the fields above.
 _SKIPPED: Final = ("NetworkPolicyPeer", "JSONSchemaProps")
 
 

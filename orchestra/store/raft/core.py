@@ -165,7 +165,8 @@ class RaftCore:
         if state.is_leader:
             raise AssertionError(f"{leader:016x} leads term {state.term}, which this member leads")
         state.election_elapsed = 0
-        # After the leader's connection broke, `fast_elections_left` more elections use a short timeout.
+        # `fast_elections_left` is nonzero if the connection to the leader broke, which has shortened the
+        # election timeout. Now that a leader is heard from, the normal timeout applies again.
         if state.role is not RaftRole.FOLLOWER or state.leader != leader or state.fast_elections_left:
             state.fast_elections_left = 0
             become_follower(state, state.term, leader)
@@ -198,7 +199,6 @@ class RaftCore:
         is_active = {node: progress.recent_active for node, progress in state.followers.items()}
         is_active[state.node] = True
         for progress in state.followers.values():
-            # `progress.is_healthy` also accepts activity in the previous period.
             progress.previously_active = progress.recent_active
             progress.recent_active = False
         return vote_result(state.log.configuration, is_active) is True
@@ -223,7 +223,6 @@ class RaftCore:
         first = state.log.last_index + 1
         term = state.term
         kind = EntryKind.NORMAL
-        # A normal entry is one that does not change the membership.
         state.log.extend_normal(
             [Entry(term, index, kind, data) for index, data in enumerate(commands, first)]
         )
@@ -323,8 +322,8 @@ class RaftCore:
         """Removes the entries of the current Ready from the log, because they could not be written.
 
         Call it instead of `advance`. It works only in a cluster of one member, where no other member has seen
-        the entries, and not for the first entry of a term. Otherwise it returns False: the entries stay, and
-        the driver still has to process the Ready.
+        the entries, and only once the entry that this member appended on becoming leader is on disk.
+        Otherwise it returns False: the entries stay, and the driver still has to process the Ready.
         """
         if self._current_ready is None or not output.discard_unpersisted(self._state, self._current_ready):
             return False
@@ -415,7 +414,10 @@ class RaftCore:
 
     @property
     def has_followers(self) -> bool:
-        """Whether this member leads and replicates to any other, even if that one has just been removed."""
+        """Whether this member is the leader and has followers.
+
+        A member that was removed from the group counts until it has been told of its removal, or times out.
+        """
         return bool(self._state.followers)
 
     @property

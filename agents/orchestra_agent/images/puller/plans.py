@@ -67,7 +67,7 @@ class PullPlan(NamedTuple):
 
     @property
     def key(self) -> str:
-        """The name of the folders that belong to this image, and to no layer, in the node's image store."""
+        """The name of the image's own folder in the node's image store, which holds its metadata."""
         return hex_of(digest_of(self.id.encode()))
 
     @property

@@ -18,8 +18,8 @@ class PodPolicyEntry:
     """The policy state of one pod without `hostNetwork`."""
 
     pod: core.Pod
-    # The offset of its address in the node's pod CIDR. It is None until the pod has an address, and 0 if the
-    # pod has been started with the node's own address although it has no `hostNetwork`.
+    # The offset of its address in the node's pod CIDR, or None until it has an address. It is 0 if the node
+    # has started the pod in the node's own network namespace anyway, where no policy can be enforced.
     number: int | None
     # The policies that select the pod, together with its named ports. None if no policy selects it.
     policies: PodPolicies | None
@@ -39,15 +39,15 @@ class SelectedPods:
         self._entries: dict[str, PodPolicyEntry] = {}
         # The version of the catalog against which the entries were last matched.
         self._version = catalog.version
-        # The cached value for the desired state's `ranges`: the ipBlocks of each rule as text, mapped to the
-        # namespace of a policy that has them. If the table cannot hold all ranges, it leaves out those of the
-        # namespace that has the most. None after a change of policies.
+        # The cache for `DesiredTableState.ranges`, or None after a change of policies. Each key is the
+        # ipBlocks of one rule, as "FIRST_IP-LAST_IP,...". Its value is the namespace of that rule's policy.
         self._ranges: dict[str, str] | None = None
 
     def set_pod(self, pod: core.Pod, number: int | None) -> bool:
         """Adds or replaces a pod. Returns whether that makes a difference to what is enforced.
 
-        A pinned pod stays pinned if `pod` is the same Python object as before: only its number is then new.
+        A new `pod` object unpins the pod, because it means that the master has sent the pod again. To change
+        only `number`, the caller passes the same object as before.
         """
         entry = self._entries.setdefault(pod.metadata.uid, PodPolicyEntry(pod, None, None))
         entry.is_pinned = entry.is_pinned and pod is entry.pod

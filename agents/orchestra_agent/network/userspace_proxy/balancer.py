@@ -52,9 +52,9 @@ class PortBalancer:
         # The remaining fields are for Services whose workload is scaled to zero replicas while it is idle.
         # The gate holds connections until a pod has started. It is None if the Service cannot scale to zero.
         self.gate: ConnectionGate | None = None
-        # Whether the Service can scale to zero, and the agent has loaded it from the node's disk and has not
-        # heard from the control plane yet. The Service may have been scaled to zero since it was saved, so
-        # connections wait longer for an endpoint.
+        # Whether the Service may be scaled to zero without this node knowing. That is so after a restart of
+        # the agent, which uses the Services that it saved on disk until the control plane sends current ones.
+        # While this is true, connections wait longer for an endpoint.
         self.may_be_asleep = False
         # The number of clients' open TCP connections.
         self.open_connections = 0

@@ -3,8 +3,8 @@
 `runner.py` calls `container_spec` for each run (each start of a container, numbered from 1). Orchestra runs
 containers in more ways than Kubernetes does:
 
-- The root file system may be an image or the node's own files. A "pushed folder" is a mix: that image has
-  only /app, built by `orchestra push`, and takes all other files from the node.
+- The root file system may be an image, or the node's own files. A "pushed folder" is an image that
+  `orchestra push` has built from a user's folder. It contains only /app; all other files are the node's.
 - On a node without Linux namespaces, containers are plain processes and nothing can be mounted for them.
   Environment variables then give them the real paths of their volumes.
 - The node agent may be an unprivileged user. With ranges in /etc/subuid and /etc/subgid it runs in a user
@@ -55,7 +55,8 @@ class StartContext:
     isolation: str
     # The pod's directory on the node, which has its volumes and logs.
     directory: PodDirectory
-    # The path prefix through which the agent reaches the mount namespace of the runtime's process, or "".
+    # The container runtime may have its own mount namespace, in which volumes are mounted. The agent reaches
+    # a path there by prepending this prefix, such as "/proc/self/fd/7". Otherwise it is "".
     spawner_root: str = ""
     # The Services, ConfigMaps, Secrets and files from which environment variables get their values.
     variable_sources: VariableSources = field(default_factory=VariableSources)
@@ -68,11 +69,12 @@ class StartContext:
 
 
 def _with_base_variables(pod: core.Pod, context: StartContext, security: Security) -> NodeFacts:
-    """Returns `context.node` with `base` set to the environment variables that this container starts from.
+    """Returns a copy of `context.node` with two fields set for this container.
 
-    These are the node's or the image's, and all other sources override them. The exception is
-    `kept_image_variables`: the image's variables that Orchestra's generated ones must not override, such as
-    HOSTNAME=0.0.0.0. It is empty without an image, and for an image that `orchestra push` has built.
+    `base` has the default environment variables, from the image or the node. The agent generates others, such
+    as HOSTNAME, HOST and PORT, which override `base` unless they are also in `kept_image_variables`. So an
+    image that sets HOSTNAME=0.0.0.0 as its listening address keeps that value. `kept_image_variables` is
+    empty without an image, and for an image that `orchestra push` has built.
     """
     base = dict(context.node.base)
     image = context.images.image
@@ -96,8 +98,8 @@ def _root(pod: core.Pod, images: ContainerImages) -> Root:
         # A pod whose namespace enforces a Pod Security level, and the node's HTTP proxy for Ingresses, see
         # only the node's programs and libraries.
         return Root("programs", images.layers, shown=visible_paths())
-    # With "node", the container sees the node's files below a writable overlay. With "live", it sees them
-    # directly and read-only.
+    # The container sees the node's files: by default below a writable overlay ("node"), or directly and
+    # read-only ("live") if the pod's annotation asks for that.
     return Root("live" if pod.metadata.annotations.get(NODE_FILES) == "live" else "node", images.layers)
 
 
@@ -119,8 +121,8 @@ def _security(pod: core.Pod, container: core.Container, image_user: str, *, of_i
             f"the container needs the id {highest_id}, and /etc/subuid and /etc/subgid give this node's "
             f"agent only those up to {id_count - 1}"
         )
-    # The groups of the agent's user, which grant access to devices and to the node's files, have no ids in
-    # the user namespace. A process can inherit them, but cannot set them.
+    # The agent's supplementary groups grant access to devices and to the node's files. They are not mapped
+    # into its user namespace, so setgroups(2) cannot set them: the container must inherit them instead.
     needs_own_groups = (security.devices and not security.groups) or (not of_image and security.user is None)
     return replace(security, keeps_groups=True) if id_count and needs_own_groups else security
 
@@ -150,8 +152,9 @@ def container_spec(
     check_devices_and_seccomp(security, context.settings.data_dir)
     node = _with_base_variables(pod, context, security)
     if node.kept_image_variables and ports is not None and node.pod_address != node.address:
-        # An image's program in a pod with its own IP address gets the wildcard address as its HOST, so that
-        # it also listens on localhost. If its manifest mentions HOST, it gets the pod's address.
+        # The pod has its own IP address. Unless the image sets HOST, it becomes the wildcard address, so that
+        # a server that binds to $HOST also listens on localhost. But if the container's command, args or env
+        # values refer to HOST, it becomes the pod's address, as the program may advertise it to other pods.
         variables = {"HOST": image_settings.listening_address(container, node.pod_address), **node.base}
         node = replace(node, base=variables, kept_image_variables=variables)
     # The environment is computed twice: subPathExpr needs it, and it includes the volumes' paths.

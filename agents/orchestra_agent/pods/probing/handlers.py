@@ -2,9 +2,10 @@
 
 `probes.py` calls it for probes, and `pods/containers/runner.py` for hooks. Most messages copy the kubelet's.
 
-If a pod shares the node's network, its container may listen on another port than the declared containerPort.
-A `HostPort` pairs the two, and handlers connect to the one on which the container really listens. That is its
-`host_port`, and its `host` is the IP address on which the container listens, or "".
+If a pod shares the node's network, the node may choose a free port for a declared containerPort, and pass it
+to the program in a variable such as PORT. Handlers connect to the port on which the program really listens.
+A `HostPort` has the declared `container_port`, the real `host_port`, and in `host` the IP address on which
+the program listens, or "".
 """
 
 import asyncio

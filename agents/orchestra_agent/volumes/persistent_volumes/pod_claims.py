@@ -52,11 +52,11 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
     volume = catalog.volume_of(pod.metadata.namespace, name)
     if volume is None:
         raise VolumeFailure(f"{title} is not bound")
-    # After the cluster was restored from a backup, the master may list an older version of the volume than
-    # this node knows (`is_outdated`), or a volume that the node has erased (`why_erased`). `why_held` gives
-    # any other reason why no pod may start with the volume, such as its move to another node.
+    # A cluster that was restored from a backup may list an older version of the volume than this node knows.
     if catalog.is_outdated(volume.metadata.name):
         raise VolumeFailure(OUTDATED_MESSAGE)
+    # `why_held` explains a state in which no pod may start with the volume, such as its move to another node.
+    # `why_erased` explains that this node has erased the volume, which a restored cluster may still list.
     if why := volumes.why_held(volume) or catalog.why_erased(volume.metadata.name):
         raise VolumeFailure(why)
     # The "unlisted" users are the pods that the master no longer sends to this node.
@@ -94,7 +94,7 @@ class PersistentVolumes:
         self._spawner_root = spawner_root
         # The volume of each of the pod's claims, by the claim's name.
         self._bound: dict[str, storage.PersistentVolume] = {}
-        # The names of the PersistentVolumes that another pod was using before this pod.
+        # The names of the PersistentVolumes that another pod was using first. fsGroup is not applied to them.
         self._shared: set[str] = set()
         # The devices that were formatted, and have no Event yet.
         self._formatted: list[Path] = []
@@ -102,7 +102,8 @@ class PersistentVolumes:
     def acquire(self, node: str) -> None:
         """Registers the pod as a user of its claims' volumes. Raises: VolumeFailure, NotKnownYet."""
         pod = self._pod
-        # The volumes of which an earlier call has made this pod the first user. They never count as shared.
+        # This method may be called again. A volume that only this pod used at the previous call does not
+        # become shared because another pod has started to use it since.
         used_first = {volume.metadata.name for volume in self._bound.values()} - self._shared
         self._bound = {
             name: bound_volume(self._catalog, node, pod, name) for name in volumes.claim_names(pod)

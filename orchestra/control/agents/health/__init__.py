@@ -1,7 +1,8 @@
 """Tracks the health of the connections between agents and masters.
 
-An *agent* is a node's daemon, like the kubelet, and a *master* is a control plane server. An agent runs pods
-that must never run twice, such as those of StatefulSets, only while it holds a *lease* from the masters.
+An *agent* is a node's daemon, like the kubelet, and a *master* is a control plane server. Each node has a
+*lease* from the masters. If it expires, the node kills the pods of which two copies must never run at once,
+such as those of StatefulSets, so that their replacements can safely start on other nodes.
 
 `leases` renews a node's lease with each heartbeat, and `lease_extension` lengthens the leases in a large
 cluster. `crash_detection` distinguishes a crashed agent, whose pods still run, from a lost machine.

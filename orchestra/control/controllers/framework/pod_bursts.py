@@ -35,8 +35,8 @@ _OVERLOAD_DURATION_NS: Final = 3 * NS_PER_SECOND
 class PodBursts:
     """Counts the recent changes of all pods.
 
-    The controllers may use only a part of each iteration of the event loop. `is_busy` returns whether they
-    have more work than fits in it.
+    The controllers share a time budget for each event loop iteration, so that they do not delay other work.
+    `is_busy` returns whether they used it up in the last iteration.
     """
 
     def __init__(self, clock: Clock, is_busy: Callable[[], bool] = lambda: False) -> None:
