@@ -7,7 +7,8 @@ by `kubectl exec`. The times `started_ns` and `exited_ns` are nanoseconds since 
 
 Most operations do what their names say. These are the others:
 
-- `renew` makes the spawner run another version's code. `list` returns all that a new agent takes over.
+- `renew` makes the spawner replace its own code with that of another Orchestra version, as in an upgrade.
+- `list` returns the spawner's pods and containers, so that a restarted agent can take them over.
 - `open` and `close` create and end a pod's sandbox. `network` returns a file descriptor of its network
   namespace, and `file` a descriptor for rewriting one of the files, such as /etc/hosts, that `open` created.
 - `attach` returns descriptors of a container's standard streams, and `end_input` closes its standard input.
@@ -15,7 +16,8 @@ Most operations do what their names say. These are the others:
 - `limit` changes resource limits. `hang_up` ends a command whose client has disconnected.
 - `lease` extends the time until which pods with the annotation `orchestra.dev/at-most-one` may run on this
   node. The spawner kills them at that time, so that a replacement can safely start on another node.
-- `bequeath` sets the gRPC call that the spawner makes to a master if the agent dies.
+- `bequeath` gives the spawner a gRPC call to make if the agent dies. That call tells a master (a control
+  plane server) that the node's pods still run, so that it does not replace them.
 - `dns` returns the sockets of the node's DNS server, and `listen` the socket of a node port.
   `keep_listening` closes the sockets of the node ports that are no longer needed.
 """
@@ -274,8 +276,8 @@ class SpawnerClient:
     def _on_unexpected_error(self, reply: protocol.ProcessErrorReply) -> None:
         """Reports a failed start that no caller waits for as an exit.
 
-        An earlier agent process has requested that start, and the reply to `list` showed the container as
-        running.
+        The agent's previous process has requested that start. The reply to `list` has shown the container as
+        running, so without an exit this process would never learn that the start has failed.
         """
         # Any other ErrorReply lacks this key.
         reply = {"container": "", **reply}

@@ -9,7 +9,7 @@ from orchestra.security.auth.model import Attributes
 def object_attributes(verb: str, kind: Kind, namespace: str, name: str, subresource: str = "") -> Attributes:
     """Returns the attributes of a request for one object, or for a collection if `name` is empty."""
     if not kind.namespaced:
-        # As in Kubernetes, the roles within a namespace count for the Namespace itself.
+        # As in Kubernetes, a RoleBinding in the namespace "x" can grant access to the Namespace object "x".
         namespace = name if kind is NAMESPACE and verb not in ("list", "watch") else ""
     return Attributes(verb, kind.group, kind.plural, namespace, name, subresource)
 

@@ -62,9 +62,9 @@ async def install(source: Path, target: NodeTarget, workspace: BuildWorkspace) -
     """
     source = source.absolute()
     is_wheel = source.suffix == ".whl"
-    # What the result depends on, for the cache's key: a wheel's fingerprint, or else the requirements file
-    # and the local files that it names. `executable_entry` only wraps the path for `fingerprint`, which
-    # returns the file's size, times and other `stat` values.
+    # These go into the cache's key, so that pip runs again when they change: a wheel's `stat` values, or else
+    # the requirements file and the local files that it names. `fingerprint` takes a list of FileEntry, and
+    # `executable_entry` builds one from a path. Its name ("") and its executable bit do not matter here.
     inputs = (
         fingerprint([executable_entry("", source)])
         if is_wheel
@@ -81,8 +81,8 @@ async def install(source: Path, target: NodeTarget, workspace: BuildWorkspace) -
     # `for_pip` returns the requirements file, or a UTF-8 copy if it has another encoding.
     requirements = [str(source), "--find-links=."] if is_wheel else ["-r", str(for_pip(source, workspace))]
     arguments = ["install", "--no-compile", f"--target={target_folder}", *options, *requirements]
-    # The result is "" on success, and otherwise pip's last output. If pip is not installed, this raises an
-    # error which says that `needed_by` needs pip.
+    # `run_pip` returns "" on success, and otherwise the end of pip's output. `needed_by` is only for the
+    # error message if pip is not installed.
     failure = await run_pip(*arguments, needed_by=str(source), cwd=source.parent, markers=markers)
     if options and "No matching distribution" in failure:
         # Some packages are published only as source. A wheel that is built here often fits the target too.

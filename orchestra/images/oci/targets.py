@@ -66,7 +66,7 @@ class NodeTarget(NamedTuple):
 
     @property
     def kernel(self) -> Platform:
-        """The platform of the kernel, by which a node chooses an image that brings its own libraries."""
+        """The kernel's platform. An image that has its own libraries has to match only this."""
         return Platform("linux", "arm64") if self.platform == ARM_ON_64_BITS else self.platform
 
     def satisfies(self, needed: "NodeTarget") -> bool:

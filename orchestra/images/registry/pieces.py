@@ -21,7 +21,8 @@ from orchestra.store.image_records import ImageRecord
 if TYPE_CHECKING:
     from orchestra.images.registry.peers import PeerTransfer
 
-# The longest time between a piece's arrival on this disk and the writing of its record.
+# The timeout of `replicate`. A pushed piece gets its record only after that call, so the garbage collector
+# keeps a file that has no record for longer than this.
 REPLICATION_SECONDS_MAX: Final = 1800
 _FETCHES_MAX: Final = 8
 

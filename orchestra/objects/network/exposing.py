@@ -130,7 +130,7 @@ def tls_secret_name(host: str) -> str:
 
 
 def guessed_scheme(port: core.ServicePort) -> str:
-    """Guesses the URL scheme of a Service port. A node port is assumed to be for browsers, as most are."""
+    """Guesses the URL scheme of a Service port. A TCP port with a nodePort is assumed to serve HTTP(S)."""
     if port.protocol not in ("", "TCP"):
         return port.protocol.lower()
     protocol_hint = port.appProtocol or port.name.partition("-")[0]
@@ -160,7 +160,7 @@ def port_of(ingress: networking.Ingress, *, has_tls: bool) -> int:
     """Returns the port for HTTP or HTTPS at the first address of an Ingress's status.
 
     The status does not tell which port has which protocol. So port 443, or else the highest port, is taken
-    for HTTPS: where other ports stand in for 80 and 443, the one for HTTP is the lower.
+    for HTTPS, and the lowest other port for HTTP. Of 8080 and 8443, for example, 8443 is taken for HTTPS.
     """
     listed = [port.port for each in ingress.status.loadBalancer.ingress[:1] for port in each.ports]
     ports = sorted(listed or (80, 443), key=lambda port: (port == 443, port))

@@ -7,8 +7,9 @@ Start with `recording`, which is the entry point for the store's write path.
 - `layouts` describes how a kind's JSON divides into fields, and `values` compares and merges JSON by it.
 - `entries` has each manager's set of fields, and `packing` the compact form in which the store keeps them.
 - `updates` and `applies` compute the ownership after an update and after an apply.
-- `scopes` describes a write, and decides which fields that write may own.
+- `scopes` decides which fields a write may own. For example, a write to `status` cannot own the spec.
 - `scales` translates ownership between an object and its scale subresource.
 - `last_applied` migrates an object from client-side apply to server-side apply.
-- `hidden_annotations` decides which annotations to hide from Terraform, which would otherwise remove them.
+- `hidden_annotations` finds the annotations that Orchestra has set and no user has configured. The REST API
+  hides them from Terraform, which deletes annotations that are not in its configuration.
 """

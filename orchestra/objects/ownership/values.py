@@ -2,14 +2,14 @@
 
 A `Layout` is the merge schema of a value: which parts are atomic, and which fields identify a list's items. A
 `FieldSet` is a tree of paths in the FieldsV1 format. Each of its keys is a *step* of a path, such as
-`f:spec`, and the subtree under a step is a *branch*. A path is itself in the set (`is_member`) if its branch
-is empty or has the key SELF, which is FieldsV1's "." and which `with_self` adds. Everywhere else in this
-file, a *member* is a value in a JSON object or list.
+`f:spec`, and the subtree under a step is a *branch*. A path is itself in the set if its branch is empty or
+has the key SELF, which is FieldsV1's ".". `is_member(branch)` tests that, and `with_self(branch)` makes it
+true. A variable named `member` is unrelated to that: it is a value in a JSON object or list.
 
 A layout has these attributes:
 - `member(name)` is the layout of an object's field, and `member("")` that of a list's items.
 - `fields` has the layouts of an object's declared fields. `items` is the layout of a list's items or of an
-  object's undeclared fields, or None if there may be none.
+  object's undeclared fields. It is None for an object that allows only its declared fields.
 - `types` are the Python types that the value may have, and `expected` names its type, such as "list".
 - `keys` are the fields that identify a list's item, and `step(item)` is that item's step: `k:` and its keys,
   or `v:` and its value in a list without keys.

@@ -18,8 +18,8 @@ from orchestra.store.raft.model import RaftRole
 
 # A member reports lost contact after this long without a leader. An ordinary election takes less.
 LEADERLESS_SECONDS: Final = 0.5
-# It also does when a linearizable read has been held up for this long. A read takes up to three round trips,
-# and the leader may be far away.
+# A member also reports lost contact when a linearizable read has been waiting for this long. This limit is
+# higher, because even a healthy read takes up to three round trips to a leader that may be far away.
 BEHIND_SECONDS: Final = 1.0
 
 # The reasons of a MemberCondition. They are also the reasons of the Kubernetes Events that report them.

@@ -41,7 +41,7 @@ RETRY_MASTERS_SECONDS: Final = 3.0
 _RETIRED_SECONDS_MAX: Final = 5.0
 # While only one master is known: the interval between checks whether more have become known.
 _SINGLE_MASTER_RECHECK_SECONDS: Final = 10.0
-# The timeout for checking that a master is still silent. If it is, the check returns at once.
+# The timeout of a second call of `wait_until_silent`, which returns at once if the master is still silent.
 _CONFIRM_SILENCE_SECONDS: Final = 0.01
 
 # Connects to a master's address; leaving the context closes the connection.
@@ -181,7 +181,7 @@ class MasterDialer:
     def probe_all_masters(self) -> None:
         """Makes `retry_masters` try now to connect to every master except the current one.
 
-        The leader may ask for this as a session begins.
+        The leader requests this with `Welcome.try_masters`, to learn which masters this node cannot reach.
         """
         self._probe_requested.set()
 
@@ -200,7 +200,7 @@ class MasterDialer:
                     await self._probe_requested.wait()
             is_probe = self._probe_requested.is_set()
             self._probe_requested.clear()
-            # `announced` has the addresses of all masters, as a master has last sent them.
+            # `announced` has the addresses of all masters, from the last Welcome message that the agent got.
             addresses = sorted(set(masters.announced) - {current} if is_probe else masters.unreachable)
             reached = await asyncio.gather(*map(self._is_reachable, addresses))
             before = masters.unreachable
@@ -260,7 +260,7 @@ class MasterDialer:
         It stays open until `close_retired` is called, or for at most _RETIRED_SECONDS_MAX.
         """
         if self._replacement is not None:
-            # This records which master was lost, and which one has answered last.
+            # Tells the MasterChooser that the session moves from the old master to the new one.
             self._masters.on_switch(old.address, self._replacement.address)
             self._session_accepted.clear()
             task = asyncio.get_running_loop().create_task(

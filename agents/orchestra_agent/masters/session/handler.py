@@ -55,9 +55,10 @@ class SessionHandler(Protocol):
         ...
 
     def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
-        """Answers a request of the master by a new gRPC call on `stub`, or ends such a call (CloseStream).
+        """Handles one of the messages OpenLog, OpenStream, Measure and CloseStream.
 
-        OpenLog asks for a container's log, OpenStream for an exec, an attach or a connection to a port, and
-        Measure for the pods' resource usage.
+        For the first three, the agent starts a new gRPC call on `stub` to carry the data: a container's log
+        (OpenLog), an exec, an attach or a connection to a port (OpenStream), or the pods' resource usage
+        (Measure). CloseStream ends such a call.
         """
         ...

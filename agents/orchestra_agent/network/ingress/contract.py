@@ -3,8 +3,8 @@
 The ingress proxy is the node's HTTP proxy for Ingresses and Gateways. Its "routes" are the rules by which it
 forwards requests.
 
-The package `pods` may import `network`, but not the other way round. So `WorkerContext`, `PodRegistry` and
-`PodWorker` implement these protocols, and `daemon/parts.py` passes them in.
+The package `pods` implements these protocols, and `daemon/parts.py` passes its objects to the proxy. The
+proxy cannot import those classes, because its package, `network`, must not depend on `pods`.
 """
 
 from collections.abc import Callable, Iterator
@@ -18,8 +18,8 @@ from orchestra_agent.runtime.contract import Runtime
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.directory import PodDirectory
 
-# Stores the node's routes on disk, so that the agent has them after a restart. Its argument is a function
-# that encodes the routes, or None if there are none.
+# Stores the node's routes on disk, so that the agent has them after a restart. The caller passes a function
+# that returns the serialized routes. If the node has no routes, it passes None instead of a function.
 SaveRoutes = Callable[[Callable[[], bytes] | None], None]
 
 

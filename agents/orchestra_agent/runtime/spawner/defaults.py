@@ -24,9 +24,10 @@ _OPEN: protocol.OpenOptions = {
     "host_names": False, "host_pids": False, "host_ipc": False, "sysctls": {}, "own_network": False,
     "user_ids": "",
 }  # fmt: skip
-# `start` starts a container. `scratch` is the directory for its writable layer, `agent` is the agent's
-# directory in /proc, and `beside` is a container whose PID namespace it joins. `base` says what its root file
-# system is made of: "node" is the host's files, and "programs" is only the host's paths that `shown` lists.
+# `start` starts a container. `scratch` is the directory for its writable layer, and `beside` is a container
+# whose PID namespace it joins. `agent` is the agent's /proc/PID, through which the spawner opens hostPath
+# volumes. `base` selects the container's root file system: for example, "image" is the image's `layers`, and
+# "node" is the host's files. With "programs", the container sees only the host paths in the list `shown`.
 _START: protocol.StartOptions = {
     "cwd": "", "scratch": "", "limits": {}, "oom_score": 0, "stdin": False, "tty": False, "mounts": (),
     "agent": "", "beside": "", "base": "node", "layers": (), "shown": (), "image_volumes": (),
@@ -39,10 +40,11 @@ _STATS: protocol.StatsOptions = {"pod": ""}
 # `remember` stores a checkpoint of a pod's state, for the agent's next start. `settled` lists the containers
 # whose exits the checkpoint includes, so that the spawner can forget these exits.
 _REMEMBER: protocol.RememberOptions = {"settled": ()}
-# A death notice is the gRPC call by which the spawner informs a master that the agent has died. `stays_s` is
-# how long that call is held open.
+# A death notice is the gRPC call by which the spawner informs a master that the agent has died. The call
+# stays open for `stays_s` seconds, so that the master notices if the whole machine goes down too.
 _DEATH_NOTICE: protocol.DeathNoticeOptions = {"stays_s": 0.0, "tls": ()}
-# `list` asks for everything that a restarted agent takes over. `try_users` also tests user namespaces.
+# `list` asks for the pods and containers that a restarted agent takes over. With `try_users`, the spawner
+# also tests whether pods on this node can have user namespaces.
 _LIST: protocol.ListOptions = {"agent": "", "try_users": False}
 # The default keys of each operation that has any. "bequeath" sets the death notice; released versions use
 # that name.
@@ -62,13 +64,16 @@ _SECURITY: protocol.SecuritySettings = {
     "image_user": "", "confined": False, "keeps_groups": False, "of_image": False, "apparmor": "",
     "hides_accounts": False, "is_ambient": False, "is_batch": False,
 }  # fmt: skip
-# The keys of a process's configuration that the spawner sets itself, and that are in no request.
-# `cgroup_view` has the mounts at /sys/fs/cgroup, and whether the container gets a cgroup namespace. The child
-# that the spawner forks joins its cgroups by writing to `cgroup_files`. `cgroup` and `cgroup_namespace_fd`
-# are what a command joins when it is executed in a running container. `no_devices_in_volumes` mounts the
-# image and the volumes with nodev, and `spawner_proc` is the spawner's directory in /proc. With
-# `own_terminal` the child creates its terminal itself. In a pod with `hostUsers: false`, a second, privileged
-# child builds the root file system, and passes on its mount namespace through the socket `hand_over_fd`.
+# The keys of a process's configuration that the spawner sets itself, and that are in no request. The "child"
+# is the process that the spawner forks to run the container or the command.
+# - `cgroup_view`: a pair of the mounts at /sys/fs/cgroup and whether the container gets a cgroup namespace.
+# - `cgroup_files`: the files that the child writes to in order to join its cgroups.
+# - `cgroup`, `cgroup_namespace_fd`: the cgroup and cgroup namespace that a command of `execute` joins.
+# - `no_devices_in_volumes`: whether the image and the volumes are mounted with nodev.
+# - `spawner_proc`: the spawner's /proc/PID, through which the child reaches the spawner's mount namespace.
+# - `own_terminal`: whether the child creates its pseudo-terminal itself, in the container's /dev/pts.
+# - `hand_over_fd`: with `hostUsers: false`, a second, privileged child builds the root file system. It sends
+#   the finished mount namespace to the container's first process through this socket.
 _DECISIONS: SpawnerDecisions = {
     "seccomp_filter": b"", "cgroup_view": ((), False), "cgroup_files": (), "cgroup": "",
     "cgroup_namespace_fd": -1, "no_devices_in_volumes": False, "spawner_proc": "", "own_terminal": False,

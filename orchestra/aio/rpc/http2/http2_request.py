@@ -4,8 +4,9 @@
 stream's events. It implements `rpc.web.HttpRequest`, and runs the server's HTTP handler in a task.
 
 A connection's `http2` is its protocol state, and its `sender` queues outgoing frames and does flow control.
-`flush_soon` schedules writing these frames to the socket. Its `origin` describes the connection to handlers.
-The server's `calls` are its open requests, from which `ended` removes one.
+`flush_soon` schedules writing these frames to the socket. Handlers get the connection's `origin`, which has
+its socket, whether it uses TLS, and its authenticated caller. `server.calls` is the set of open requests, and
+`server.ended(request)` removes a request from it.
 """
 
 import asyncio

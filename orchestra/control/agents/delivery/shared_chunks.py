@@ -39,9 +39,9 @@ class TablePosition(NamedTuple):
     revision: int
     # The XOR of all objects' `SharedEntry.digest`. Two masters compute the same value for the same objects.
     digest: int
-    # `feeds.drains.Drains` delays the stop of a deleted pod until all agents have removed it from their
-    # Services. For that, `Drains` counts the changes of EndpointSlices. The state includes every removal of a
-    # ready endpoint up to the change with this number.
+    # The sequence number of the last EndpointSlice change, up to this seal, by which a pod stopped being a
+    # ready endpoint. `feeds/drains.py` assigns these numbers. It delays the stop of a deleted pod until every
+    # agent has acknowledged the change that removed that pod's endpoint.
     drain_version: int
 
 
@@ -51,8 +51,9 @@ class SharedEntry:
 
     # An encoded entry of Orders.orders.
     update: bytes
-    # The change has happened at this revision of the store, or before it. Image tags and the cluster's
-    # network settings have `shared_table.ALWAYS_NEW` here, so an agent gets them whenever it connects.
+    # The change has happened at this revision of the store, or before it. A reconnecting agent gets only the
+    # entries that are newer than the last revision it has seen. Entries without a resourceVersion, such as
+    # the cluster's network settings, have a huge number here (`ALWAYS_NEW`), so that they are always resent.
     revision: int
     is_removal: bool = False
     # The hash of `update`, which the table sets. It stays 0 for a removal, and if `revision` is ALWAYS_NEW.
@@ -62,7 +63,8 @@ class SharedEntry:
 class Chunk:
     """The changes that bring an agent to a position of the table.
 
-    Each change is a pair: the object's previous state (None if agents may not have it), and its new state.
+    Each change is a pair: the object's previous state, and its new state. The previous state is None if the
+    object is new, or if the chunk is for agents that have just connected. The object is then sent whole.
     """
 
     def __init__(

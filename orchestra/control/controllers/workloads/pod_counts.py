@@ -52,8 +52,9 @@ class PodCounter:
     def count(self, uid: str, inactive_max: int) -> tuple[UniformPodCounts, list[core.Pod]] | None:
         """Returns the counts of an owner's active pods, and a list of its inactive pods.
 
-        `uid` is the owner's. The result is None, and the caller has to read all pods, if the owner has no
-        pods, if their labels differ, or if more than `inactive_max` are inactive.
+        `uid` is the owner's. The counts come with one sample pod, whose labels all of the owner's pods share.
+        The result is None, and the caller has to read all pods, if the owner has no pods, if their labels
+        differ, or if more than `inactive_max` are inactive.
         """
         pods = self._pods
         total = pods.count_by_index(BY_CONTROLLER, uid)

@@ -32,8 +32,8 @@ MAX_WAITING_BYTES = 64 * 1024 * 1024
 # These limit one batch, which is applied without yielding to the event loop. That takes a few milliseconds.
 BATCH_COMMANDS = 128
 BATCH_BYTES = 512 * 1024
-# Each incarnation begins its sequence numbers at a random number of this many bits. So a restart reuses a
-# number with a probability of about 10^-14, and 2^63 numbers are left for each incarnation.
+# Each incarnation begins its sequence numbers at a random number of this many bits, so a restarted member is
+# very unlikely to reuse one. A sequence number has 64 bits, which leaves room for 2^63 proposals.
 INCARNATION_BITS = 63
 
 _POLL_SECONDS = 0.005
@@ -62,8 +62,9 @@ class PendingProposal:
     decoded: Command | None
     # The event loop's time at which it fails unless it has been applied.
     deadline: float
-    # If True, only this member may append it, as the leader of the current term. It is never forwarded,
-    # because a later leader may decide otherwise: it may have renewed an etcd lease that this command ends.
+    # If True, only this member may append it, as the leader of the current term. It is never sent to a later
+    # leader, under which it may be wrong. For example, a command that revokes an expired etcd lease is wrong
+    # once a later leader has renewed that lease.
     once: bool
     # The term of the leader (perhaps this member) that it was sent to, or 0 while it is unsent.
     term: int = 0

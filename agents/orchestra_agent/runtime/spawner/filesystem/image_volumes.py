@@ -3,8 +3,9 @@
 That directory is on the node's own file system and not in the overlay, because images declare VOLUMEs for
 data that an overlay cannot hold, such as podman's layers. It is removed with the container's writable layer.
 
-A `MountSpec` describes one mount: the directory `source` on the node appears at `target` in the container,
-and `volume` is the directory that `source` must not leave. A `ProcessConfig` has the container's settings.
+A `MountSpec` describes one mount: the directory `source` on the node appears at `target` in the container.
+Its `volume` is the volume's top directory, here the same as `source`. A `ProcessConfig` has the container's
+settings.
 
 Source: containerd's WithVolumes.
 """
@@ -44,9 +45,9 @@ def make(config: ProcessConfig, upper: str, others: Sequence[MountSpec]) -> list
     for number, path in enumerate(config["image_volumes"]):
         folder = f"{upper}/volume-{number}"
         mount = MountSpec(source=folder, target=path, read_only=False, volume=folder, kind=KIND)
-        # `in_image` means that the container's root is an image, and not the node's own files.
+        # The container runs an image. (Orchestra can also run containers on the node's root file system.)
         mount.in_image = True
-        # This setting is true if no cgroup restricts the container's devices.
+        # If no cgroup restricts the container's devices, nodev makes device files in the volume unusable.
         mount.flags = syscalls.MS_NODEV if config["no_devices_in_volumes"] else 0
         if mount.target not in taken:
             taken.add(mount.target)

@@ -5,17 +5,18 @@ move of one volume as a Task, whose `verb` is the type of the operation and whos
 `tasks.py`, which plans each task's next step, calls these pure functions.
 
 A VolumeObserved is the current state of one volume: `node` has its data, and `claim` names its
-PersistentVolumeClaim. `copies()` returns the record, kept in an annotation, of its snapshots and operations.
-In that, `task` is the running task, and `ended` is the outcome of the last one.
+PersistentVolumeClaim. Its method `copies()` parses the annotation that stores the volume's tasks:
+`copies().task` is the running task, and `copies().ended` is the outcome of the last finished one.
 
-A volume's `group.others` are the other volumes that share pods with it. When it is moved, they join with a
-task of the same id, and all pass through the stages together:
+A volume's `group.others` are the other volumes that share pods with it. When one volume is moved, each of the
+others starts a move with the same task id, and all pass through the stages together:
 
 - No volume stops the pods before all have been copied once while the pods still ran.
 - No volume switches to the new node before all have copied their final changes.
 - If one move fails, all fail.
 
-`Task.ready` equals `Task.stage` while a volume has finished the copy of its stage and waits for the others.
+`Task.stage` is a move's current stage. When a volume has finished the copying of that stage, `Task.ready` is
+set to the stage's name, and the volume waits for the others. Entering the next stage resets `ready` to "".
 """
 
 from orchestra.control.controllers.storage.plans.copies.model import VolumeObserved
