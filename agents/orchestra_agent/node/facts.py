@@ -138,7 +138,10 @@ def addresses(name: str, address: str) -> list[core.NodeAddress]:
 
 
 def network_condition(address: str, is_assigned: bool, now_ns: int) -> core.NodeCondition:
-    """Returns the Node condition NetworkUnavailable. `is_assigned` is whether the machine has `address`."""
+    """Returns the Node condition NetworkUnavailable. `is_assigned` is whether the machine has `address`.
+
+    While no interface has that IP address, pods that serve ports in the node's network are not started.
+    """
     now = time_from_ns(now_ns)
     return core.NodeCondition(
         type="NetworkUnavailable",

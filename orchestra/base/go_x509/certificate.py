@@ -100,7 +100,7 @@ def parse_certificate(encoded: bytes) -> Certificate:
         public_key=parse_public_key(DerReader(encoded_key, "public key").enter()),
         extensions=extensions,
         algorithm=parse_algorithm(algorithm),
-        # This reads a BIT STRING, and moves its padding bits to the front.
+        # This reads a BIT STRING, and shifts it right by its number of unused bits, which is normally 0.
         signature=outer.read_aligned_bits(),
         signed=signed,
     )

@@ -91,7 +91,7 @@ async def _secure(session: Session) -> int:
         session.print_line("The cluster is secure already.")
         return 0
     remedy = "start them with this version of Orchestra, and run this again"
-    # Each call of `secure` requests the next stage. With `close=False` it stops before the last one.
+    # Each call of `secure` requests the next stage: up to MOVING with `close=False`, and else up to SECURE.
     await _wait_for_status(
         session, lambda: session.client.secure(close=False), lambda status: status.stage >= MOVING, remedy
     )

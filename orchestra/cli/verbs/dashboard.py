@@ -89,11 +89,11 @@ async def _dashboard(session: Session) -> int:
         origin = f"http://{HOST}:{listener.getsockname()[1]}"
         link = sign_in_link(f"{origin}/dashboard/", browser_session.code, namespace)
         try:
-            # A master lets local processes of its own system user in without credentials. `marked_as_relay`
-            # gives up that privilege for this process, since any local user can connect through the relay.
+            # A master requires no credentials from a local process of its own Unix user, as this may be. But
+            # any local user can connect through the relay, so `marked_as_relay` makes masters require them.
             with marked_as_relay(), on_signals(("SIGTERM", "SIGHUP"), task.cancel):
-                # On Linux, every user can read the browser's arguments. So the browser gets the fixed URL
-                # path OPEN_PATH instead of the secret link, and the relay redirects it to the link once.
+                # On Linux, every user can read the browser's arguments. So it is started with the relay's
+                # path /open (OPEN_PATH), which redirects to the secret link: once, and only for our own uid.
                 relay = BrowserRelay(masters, authorities, link if IS_LINUX else "")
                 session.print_line(link)
                 session.warn(f"{_LINK_NOTICE.format(user=user)} Ctrl-C signs it out.")

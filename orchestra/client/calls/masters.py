@@ -29,8 +29,8 @@ class MastersCalls:
     ) -> api.ClusterStatusResponse:
         """Returns the cluster's status, as the leader sees it.
 
-        try_masters: first makes the nodes dial every master, so that the response's `detours` (the nodes that
-        cannot reach some master) is up to date.
+        The response's field `detours` lists the nodes that cannot reach one of the masters. With
+        `try_masters`, up to 100 nodes first try to connect to every master, which updates that list.
         """
         request = api.ClusterStatusRequest(try_masters=try_masters)
         return await self._connection.unary(
@@ -119,7 +119,7 @@ class MastersCalls:
         best_error: ApiError | None = None
         while True:
             endpoint = await self._connection.endpoint(attempts)
-            # The endpoint counts its open calls, so that a channel that was replaced closes after the last.
+            # This keeps the channel open until `call_ended`, even if the client fails over to another master.
             endpoint.call_began()
             call = endpoint.cluster.Snapshot(api.SnapshotRequest(), timeout=attempts.seconds_left())
             started = False
@@ -141,6 +141,6 @@ class MastersCalls:
             if best_error is None or was_sent:
                 best_error = api_error
             self._connection.fail_over(endpoint)
-            # If a master has `answered`, the retries may last longer, to outlast a leader election.
+            # With `answered`, retries may go on longer: a master is up, and may be electing a leader.
             if not await attempts.wait_for_retry(answered=was_sent):
                 raise best_error from None

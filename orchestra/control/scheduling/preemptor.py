@@ -43,8 +43,8 @@ from orchestra.store.objects.verbs.evicting import EvictionCause
 # The nodes where preemption cannot help are cached for this many combinations of priority, requests and
 # ports.
 _SIZES_KEPT: Final = 64
-# Costs for the work budget, in about microseconds per node: of `why_preemption_cannot_help`, and of a dry
-# run, which removes the node's occupants from the view on trial.
+# What one node costs of the work budget, roughly in microseconds. The precheck is
+# `why_preemption_cannot_help`. The dry run tests whether the pod would fit without the node's occupants.
 _PRECHECK_UNITS: Final = 40
 _DRY_RUN_UNITS: Final = 1000
 
@@ -65,10 +65,10 @@ class Preemptor:
         self._failed_searches: set[tuple[int, PodShape]] = set()
         # The unfinished search, as ((pod's uid, pod's resourceVersion), generator).
         self._paused: tuple[tuple[str, str], Steps[Preemption | None]] | None = None
-        # By (priority, requests, host ports), the nodes where preemption cannot help. An LRU cache.
-        # A `NodeReasons` reevaluates only changed nodes, and its `current` groups the nodes by the reason.
+        # An LRU cache, by (priority, requests, host ports), of the nodes where preemption cannot help.
+        # `NodeReasons.current()` returns them as {reason: bitmask of nodes}.
         self._unhelpful: OrderedDict[Hashable, NodeReasons] = OrderedDict()
-        # With NO_PART, the handler is called only for creations and deletions.
+        # The handler gets creations and deletions, but no updates: `parts` selects no part of a pod to watch.
         self._pods.subscribe(self._pod_changed, parts=NO_PART)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
@@ -119,8 +119,9 @@ class Preemptor:
             )
         while True:
             try:
-                # Each step tries one node. The work budget is lifted meanwhile, because DecisionPaused would
-                # end the generator and leave its dry run in the view. `spend` below raises it between steps.
+                # Each step is the dry run of one node. DecisionPaused must not interrupt it, as that would
+                # end the generator and leave the view modified. So a step runs with an unlimited work budget,
+                # and is charged afterwards by `spend`, which may raise.
                 with view.node_index.work_budget.limited(math.inf):
                     next(self._paused[1])
             except StopIteration as end:

@@ -97,7 +97,7 @@ async def uninstall(remote: RemoteHost, *, delete_data: bool) -> None:
         folders.append(folder)
     # An unfinished restore from a backup leaves its copy of the backup in this folder.
     await shell.run('rm -rf "$1"', restoring.RESTORE_FOLDER)
-    # Clear the host's record of the release to roll back to.
+    # An interrupted upgrade leaves a record of the version to roll back to. This clears that record.
     await remote.set_fallback("")
     # Delete all installed versions of Orchestra, and note that the host now has nothing installed.
     await releases.remove_all(shell)

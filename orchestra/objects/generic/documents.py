@@ -1,8 +1,8 @@
 """Converts between stored objects and the JSON documents that admission webhooks and CEL expressions see.
 
-The kind may be built in or custom. `form` is the API group and version that the webhook or admission policy
-asks for, and `form.message` is its protobuf class. `form.stored` describes the kind as the store keeps it,
-which may be in another version. `form.from_stored` and `form.to_stored` convert an object between the two.
+`form` is a built-in or custom kind in the API version that the webhook or admission policy asks for, such as
+HorizontalPodAutoscaler in autoscaling/v1. `form.message` is its protobuf class. The store may keep the kind
+in another version, `form.stored`. `form.from_stored` and `form.to_stored` convert an object between the two.
 """
 
 from typing import TYPE_CHECKING, Any, cast
@@ -21,8 +21,8 @@ if TYPE_CHECKING:
 def document_of(form: Resource, obj: ApiObject) -> dict[str, Any]:
     """Returns a stored object as the REST API serves it in `form`, with apiVersion and kind.
 
-    A custom object keeps its own version; `ObjectStore.converted` converts it to another. The caller may
-    change the result.
+    A custom object is not converted to the version of `form`: the document has the object's own apiVersion.
+    The caller may change the result.
     """
     api_version = form.api_version if form.stored.is_built_in else cast("custom.CustomObject", obj).apiVersion
     # `with_expanded_fields` expands the managed fields, which the store keeps in a compact encoding.
@@ -47,7 +47,7 @@ def object_of(form: Resource, document: dict[str, Any], *, strict: bool = False)
     # means the same, because in protobuf an empty list cannot be distinguished from a missing one.
     decoded = decode(form.message, with_explicit_reset(body), strict=strict)
     # `clear_zeros` normalizes the message to what Kubernetes would see: for example, it unsets a field with a
-    # zero value unless the field is a pointer in Go. `adopt` records the kind in a custom object, because all
-    # custom kinds share one message class.
+    # zero value unless the field is a pointer in Go.
     clear_zeros(decoded.message)
+    # For a custom object, `adopt` sets apiVersion and kind, because all custom kinds share one message class.
     return Decoded(form.to_stored(form.adopt(decoded.message)), decoded.problems)

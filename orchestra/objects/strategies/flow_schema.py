@@ -3,7 +3,6 @@
 A FlowSchema assigns API requests to a priority level (API Priority and Fairness). The base class in
 `strategy.py` documents each attribute and hook of a strategy.
 
-`errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
 The functions that are passed to `errors.check` and `errors.check_required`, such as `names.dns_label`, return
 an error message, or None if the text is valid. `check_wildcard_list` rejects a list that is empty or that has
 `*` beside other items, and returns whether the list has specific items to validate. `check_supported` and
@@ -38,8 +37,7 @@ _SUBJECT_FIELDS = {"Group": "group", "ServiceAccount": "serviceAccount", "User":
 class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
     """The strategy for FlowSchemas."""
 
-    # A write of the `status` subresource through the REST API updates no field of the metadata. Writes
-    # through Orchestra's own gRPC API ignore this attribute.
+    # The fields of `metadata` that a REST write of the `status` subresource may also change: none.
     metadata_writable_via_status = ()
     columns = ("NAME", "PRIORITYLEVEL", "MATCHINGPRECEDENCE", "DISTINGUISHERMETHOD", "AGE", "MISSINGPL")
     docs = FLOW_CONTROL_DOCS
@@ -114,6 +112,7 @@ def _validate_rule(errors: FieldErrors, rule: flowcontrol.PolicyRulesWithSubject
             errors, f"{item_path}.namespaces", resource_rule.namespaces, "namespaces", detail
         ):
             for name_path, name in with_paths(f"{item_path}.namespaces", resource_rule.namespaces):
+                # As in Kubernetes, REST clients get this error at `namespace`, not at `namespaces[i]`.
                 errors.with_kubernetes_path(name_path, f"{item_path}.namespace").check(
                     name_path, name, names.dns_label
                 )

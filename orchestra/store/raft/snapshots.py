@@ -81,8 +81,8 @@ def handle_chunk(state: RaftState, message: SnapshotChunk) -> None:
 def abandon_incoming(state: RaftState, ready: Ready) -> Ready:
     """Gives up the incoming snapshot because the disk is full, for `RaftCore.abandon_incoming_snapshot`.
 
-    Returns `ready` without its chunks and without the installation. Responses that may rely on the lost
-    chunks are replaced by a refusal, and the leader tries again later.
+    Returns `ready` without its chunks and without the installation. Unsent responses that could tell the
+    leader that the snapshot has arrived are replaced by a refusal, and the leader tries again later.
     """
     if not ready.chunks:
         raise AssertionError("this Ready has no chunks")
@@ -145,6 +145,7 @@ def postpone(state: RaftState, node: int) -> None:
 
 
 def _abort_sending(state: RaftState, progress: Progress) -> None:
+    """Ends the transfer, and delays the next by an election timeout, doubled for each refusal."""
     progress.become_probe()
     progress.snapshot_after_tick = state.now_tick + state.settings.election_ticks * (
         1 << progress.snapshot_refusals
@@ -171,7 +172,8 @@ def handle_snapshot_response(state: RaftState, message: SnapshotResponse) -> Non
             # The leader's log has the entry after `match`, so replication can go on without probing.
             progress.become_replicate()
         elif progress.outgoing_snapshot is not None and progress.outgoing_snapshot.stream == message.stream:
-            # The entries after the snapshot have been compacted meanwhile. Probing requests a newer snapshot.
+            # The entries after the snapshot have been compacted meanwhile. The next probe will find them
+            # missing from the leader's log, which starts the transfer of a newer snapshot.
             progress.become_probe()
         return
     outgoing = progress.outgoing_snapshot
@@ -223,8 +225,8 @@ def _send_chunk(state: RaftState, node: int, outgoing: OutgoingSnapshot, chunk: 
 def tick_snapshots(state: RaftState) -> None:
     """Resends unacknowledged chunks to active followers after an election timeout, then less often.
 
-    A follower is active if the leader has heard from it within the last one or two election timeouts. Each
-    response records that in `recent_active`.
+    A follower is active if it has responded in the current or the previous interval between the leader's
+    quorum checks, which run once per election timeout. Each response sets `recent_active` for that purpose.
     """
     for node, progress in state.followers.items():
         outgoing = progress.outgoing_snapshot

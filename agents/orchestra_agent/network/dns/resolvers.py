@@ -62,7 +62,7 @@ class Resolvers:
         before = list(self._resolvers)
         parsed = parse_resolv_conf(text)
         self.search_domains = [parse_name(domain) for domain in parsed.searches]
-        # Source of the default: resolv.conf(5).
+        # Without a nameserver line, the default is 127.0.0.1; see resolv.conf(5).
         resolvers = [self._parse_nameserver(host) for host in parsed.servers or ["127.0.0.1"]]
         usable = [resolver for resolver in resolvers if resolver is not None]
         self._resolvers = dict.fromkeys(usable[:NAMESERVERS_MAX], 0)
@@ -81,8 +81,8 @@ class Resolvers:
             log.warning("ignoring a nameserver that is no IP address", file=self._path, nameserver=host)
             return None
         family, *_, address = found[0]
-        # The port need not be compared: nftables redirects port 53 of this server's address to its actual
-        # port.
+        # This server listens on another port than 53. But queries to port 53 of its address would still reach
+        # it, because nftables redirects them. So only the address is compared.
         return None if address[0] == self._own_address else Resolver(family, address)
 
     async def ask(self, question: DnsQuestion) -> ResolverReply | None:

@@ -4,9 +4,9 @@ A *peer* is a set of addresses that a rule names: a group of pods, or the *range
 is the set of peers that an address belongs to, and has a number (`classes.py`). `Ports` is a set of (protocol
 number, first port, last port), and ALL_TRAFFIC is the one that allows anything.
 
-A peer is usually identified by a string. But a named port in an egress rule can have a different number in
-each destination pod. Those pods form a *target group*, and its pods with the same number are one peer, which
-is identified by (the group's id, protocol, port number).
+A peer is usually identified by a string. The exception is an egress rule with a named port, such as `http`,
+which may be 80 in one destination pod and 8080 in another. The destination pods form a *target group*, with
+one peer for each port number, which is identified by (the group's id, protocol, port number).
 
 Pods with the same policies and named ports share a *profile*. Its result is a *row*, which has the allowed
 ports for each class. `model.py` writes it into the node's nftables table. This module does no I/O.
@@ -20,15 +20,15 @@ from orchestra_agent.network.policies.classes import OVERLAPS_MAX, AddressClass
 from orchestra_agent.network.policies.table import is_range
 from orchestra_agent.network.services.frontends import PROTOCOL_NUMBERS
 
-# The limits of one profile: the classes in its row, the nftables elements for its ports, and the work of one
-# update, counted in sets and ranges of ports that are merged.
+# The limits of one profile: the classes in its row, and the nftables elements for its ports.
 CLASSES_MAX: Final = 20_000
 ELEMENTS_MAX: Final = 200_000
+# Limits the CPU time of one `update`. A step is to look up one set of ports, or to merge one port range.
 _STEPS_MAX: Final = 4_000_000
 # A port range counts as this many elements, because the kernel's work grows with the square of the number of
 # ranges.
 _RANGE_WEIGHT: Final = 40
-# This message, like the others here, follows "the pod's network policies cannot be installed: ".
+# A value of `AccessProfile.refusal`. "They" are the pod's NetworkPolicies.
 _TOO_MANY: Final = "they combine too many different peers with different ports"
 
 # The allowed ports by the number of a class. A class without any has no entry. A row is replaced, never
@@ -43,8 +43,9 @@ class _TooLarge(Exception):
 class AccessProfile:
     """The traffic in one direction that is allowed to all pods with the same policies and named ports.
 
-    `refused_ranges` are the ipBlocks for which there are no classes, because they exceed a limit of the node.
     `pod` has the policies that select these pods, and the numbers of the pods' named container ports.
+    `refused_ranges` are the ipBlocks that the node does not install, because the ipBlocks of all its policies
+    overlap too often (OVERLAPS_MAX). If a rule names such ipBlocks, the profile allows no traffic at all.
     """
 
     def __init__(self, pod: PodPolicies, direction: str, refused_ranges: Collection[str]) -> None:
@@ -59,7 +60,7 @@ class AccessProfile:
         self._by_peer: dict[Peer, set[Ports]] = {}
         # The ids of the rules' target groups.
         self._targets: set[str] = set()
-        # The work of the current `update`; see _STEPS_MAX.
+        # The steps that the current `update` has taken.
         self._steps = 0
         numbers = dict(pod.named_ports)
         for policy in pod.policies:

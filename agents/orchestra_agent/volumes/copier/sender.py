@@ -1,18 +1,21 @@
 """The sending side of a PersistentVolume copy: sends only the entries and blocks that the receiver lacks.
 
-`verbs.py`, which runs the copy commands that a node is given, calls it. `receiver.py` is the other side. Pods
-keep writing during the copy, so it works like the live migration of a virtual machine: several *rounds* each
-send what has changed since the round before, and only the last, short round runs while the pods are paused.
+`verbs.py` calls it when the control plane tells this node to copy a volume. `receiver.py` is the other side.
+Pods keep writing during the copy, so it works like the live migration of a virtual machine: several *rounds*
+each send what has changed since the round before, and only the last, short round runs with the pods paused.
 
-An *entry* has the path and the attributes of a file of any type. Its `size` is 0 except for the first path of
-a regular file, and its `hashes` cover each *block* (64 KiB of data) that is not all zeros. A TreeItem is a
-local file, with its `entry` and its stat result as `status`. The two sides exchange *frames*, which are
-protobuf messages of these types:
+An *entry* has the path and the attributes of a file of any type. Its `hashes` cover each *block* (64 KiB of
+data) that is not all zeros. Only a regular file has a `size`. If a file has several hard links, the entries
+after the first have only their path, and the first one's path in `same_as`. A TreeItem is a local file, with
+its `entry` and its stat result as `status`.
+
+The two sides exchange *frames*, which are protobuf messages. The receiver begins by listing the files that it
+already has, as `entry` frames followed by an `end`. Then the sender sends these frames:
 
 - `create` replaces whatever is at a path with a new file.
-- `entry` sets a file's attributes and size, and keeps its data. The receiver first lists its files this way.
+- `entry` sets a file's attributes and size, and keeps its data.
 - `block` belongs to the file of the last `create` or `entry`, and `remove` deletes a path.
-- `end` finishes the transfer, and carries the checksum of the tree. The receiver also ends its list with one.
+- `end` finishes the transfer, and carries the checksum of the tree.
 """
 
 import os
@@ -108,7 +111,6 @@ class _Sender:
             sum(len(each.hashes) // BLOCK_HASH.size for each in self.receiver_tree.values())
             * tree.BLOCK_BYTES
         )
-        # `same_as` marks a hard link to an earlier path.
         sizes = [item.entry.size for item in tree.walk(self._root) if not item.entry.same_as]
         needed_inodes = len(sizes) - len(self.receiver_tree)
         if needed_inodes > free_inodes:

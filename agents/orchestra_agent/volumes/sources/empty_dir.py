@@ -26,9 +26,8 @@ def follows_kubelet_defaults(pod: core.Pod, spawner_root: str) -> bool:
     """Returns whether a pod's volumes get exactly the kubelet's modes and sizes.
 
     They do if the node can mount volumes and a container of the pod names an image. Unlike Kubernetes,
-    Orchestra also runs pods without images, whose programs come from the node. `spawner_root` is the path
-    through which the agent sees the mounts of the process that starts containers. It is "" if the node
-    cannot mount volumes.
+    Orchestra also runs pods without images, whose programs come from the node. `spawner_root` serves only as
+    a flag here: it is "" if the node cannot mount volumes.
     """
     return bool(spawner_root) and any(each.image for each in (*pod.spec.initContainers, *pod.spec.containers))
 

@@ -96,8 +96,8 @@ class ProxyHandlers:
                     await stack.enter_async_context(
                         keep_service_awake(self._pod_streams, namespace, target.name)
                     )
-                    # The endpoints may just have been removed from the EndpointSlices, in preparation for
-                    # scaling to zero. Now that the Service is in use, they are soon listed again.
+                    # The scale-to-zero controller marks the endpoints as not ready before it stops the pods.
+                    # If this request arrived in between, wait until it has marked them as ready again.
                     # `are_connections_held` is true while the workload may sleep and no endpoint is ready.
                     slices = await self._slices(service)
                     while are_connections_held(slices):
@@ -124,8 +124,8 @@ class ProxyHandlers:
                 pod = await self._objects.get(POD, call.target.namespace, name)
             except NotFound:
                 continue
-            # If the node has mapped the container's port to a host port, the EndpointSlice lists the host
-            # port. The stream must name the containerPort.
+            # Unlike in Kubernetes, an EndpointSlice may list a host port that the node has mapped to the
+            # container's port. `declared_port` translates it back to the containerPort, for the agent.
             return await self._to_pod_port(call, target, pod, declared_port(pod, number))
         raise Unavailable(_no_endpoints_message(call))
 
@@ -149,8 +149,8 @@ class ProxyHandlers:
             # Redirect to the path with a trailing slash, which the page's relative links need.
             query = f"?{target.query.raw}" if target.query.raw else ""
             return HttpResponse(301, (("location", f"{prefix}/{query}"),))
-        # This master may forward the stream to the leader (the master to which the agents are connected),
-        # which then checks that the user has this permission.
+        # Agents are connected only to the leading master, so other masters forward the stream to it. It then
+        # authorizes the user again, for the verb, resource and name in this field.
         stream_request.port.proxy.CopyFrom(
             streams.ProxyRight(verb=target.verb, resource=target.plural, name=target.name)
         )

@@ -28,8 +28,8 @@ from orchestra.pb import agent_v1_pb2 as agent
 
 log = get_logger("agents")
 
-# How long a spawner has to call after its agent's stream broke: at least VOUCH_SECONDS, and at least this
-# fraction of the time for which a lost node keeps its pods.
+# How long a spawner has to call after its agent's stream broke: at least VOUCH_SECONDS, and at least
+# VOUCH_SHARE of the grace period after which the pods of a lost node are evicted.
 VOUCH_SECONDS: Final = 0.1
 VOUCH_SHARE: Final = 0.25
 # The most time that a spawner gets in a small cluster. A dead node stays Ready meanwhile, and its pods get
@@ -43,12 +43,12 @@ ATTEND_SECONDS: Final = 5.0
 # How long an agent that reconnects, for example through another master, has from the end of its session until
 # it has applied the initial snapshot of the next.
 RETURN_SECONDS: Final = 6.0
-# How many times the slack is added to that. An agent needs one slack to notice that its master has lost
-# power, and waits three more for the next master that it dials, which may be gone too.
+# RETURN_SECONDS is extended by this many times the slack. That allows 1 × slack for the agent to notice that
+# its master is dead, and 3 × slack for a failed attempt to connect to a second master, which may be dead too.
 RETURN_SLACKS: Final = 4
-# In a large cluster, agents that reconnect at the same time delay each other, so the wait is extended. It
-# ends when none of them has applied its snapshot for LULL_SECONDS, and after RETURN_SECONDS_MAX at the
-# latest.
+# In a large cluster, agents that reconnect at the same time delay each other. So the wait for one agent goes
+# on while others keep completing their reconnection, at most LULL_SECONDS apart. This extends it to no more
+# than RETURN_SECONDS_MAX.
 LULL_SECONDS: Final = 3.0
 RETURN_SECONDS_MAX: Final = 60.0
 
@@ -61,7 +61,7 @@ class _Wait:
     instance: str
     # When the stream ended.
     since_ns: int
-    # Whether the agent is already reported as restarting, and only the spawner's Attend call is missing.
+    # Whether this is a wait for an Attend call, after Liveness was told that the agent will restart.
     is_for_attend_call: bool = False
     # The latest `loop.time()` up to which the wait for a reconnecting agent may be extended. 0 for other
     # waits.
@@ -112,7 +112,7 @@ class CrashDetector:
         call = self._calls.get(node)
         if call is not None and call.instance == instance:
             # The spawner's call can arrive first: a lost packet delays the end of a stream.
-            # With a number of seconds, the node counts as restarting for that long, and not as lost.
+            # Liveness then expects a new agent within `call.seconds`, and does not count the node as lost.
             self._liveness.disconnected(node, call.seconds, now_ns, instance)
             return
         seconds = self._vouch_seconds + (TLS_SECONDS if has_tls else 0)
@@ -126,7 +126,8 @@ class CrashDetector:
     def agent_registered(self, node: str, instance: str, now_ns: int) -> None:
         """Notes that an agent has sent Register, the first message of a new session.
 
-        If it is the process whose stream has just broken, it gets the time of a reconnecting agent.
+        If it is the process whose stream has just broken, it has not crashed. The short wait for its spawner
+        is then replaced by the longer wait for a reconnecting agent (RETURN_SECONDS).
         """
         wait = self._waits.get(node)
         if wait is not None and wait.instance == instance and not wait.is_for_attend_call:

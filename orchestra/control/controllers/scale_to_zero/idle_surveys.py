@@ -3,6 +3,9 @@
 Only a node knows the connections that pass through it, so the scale-to-zero controller needs an answer from
 every node before it scales a workload down. A *survey* is one such round of queries and reports. It covers
 the Services of many workloads at once. Services are named `NAMESPACE/NAME`, and workloads by their uid.
+
+If a survey finds a workload idle, the controller marks its endpoints as not ready, and requests a second
+survey. It scales down only if that one confirms that no connection has arrived in between.
 """
 
 import asyncio
@@ -110,14 +113,12 @@ class IdleSurveys:
         message = agent.MasterMessage(idle_query=agent.IdleQuery(id=survey.id, services=services))
         unsent = dict(outboxes)
         with suppress(TimeoutError):
-            # In a large cluster, changes of Services and endpoints are sent to the agents at a limited rate.
-            # `delay_ms` is the time that this can add until the last agent has them.
+            # In a large cluster, updates to the agents are rate-limited, which delays them by up to
+            # `delay_ms`.
             async with asyncio.timeout(SURVEY_TIMEOUT_SECONDS + self._service_use.delay_ms() / 1000):
-                # Before its last survey of a workload, the controller marks the workload's endpoints as not
-                # ready. So each agent first has to apply all those changes. Otherwise a connection could
-                # still reach a pod after the agent has reported it idle. `applied()` returns an awaitable
-                # that completes when the agent has applied them. `iterate_time_sliced` lets other tasks run
-                # during a long loop.
+                # Each agent is asked only after it has `applied` the updates so far, which may mark endpoints
+                # as not ready. Otherwise a connection could still reach a pod after the agent has reported it
+                # idle. `iterate_time_sliced` lets other tasks run during a long loop.
                 waits = {
                     node: outbox.applied() async for node, outbox in iterate_time_sliced(outboxes.items())
                 }

@@ -29,7 +29,7 @@ class Cause(Enum):
     SELECTOR = auto()
     # The pods are ready, but do not serve the targetPort.
     TARGET_PORT = auto()
-    # The workload has zero replicas, and is not one that is scaled up automatically by a connection.
+    # The workload wants no pods. This excludes an idle workload that is scaled up when a client connects.
     SCALED_TO_ZERO = auto()
 
 
@@ -40,7 +40,7 @@ class Observation:
     # BAD: requests fail. BUSY: a warning, or something in progress. IDLE (inactive on purpose) or WELL: no
     # fault.
     state: pb.State.ValueType
-    # Whole sentences, in which "it" is the object.
+    # Whole sentences, which call the checked object "it", as in "It has a fault."
     text: str
     # The RBAC permissions that a user needs to see the text and the advice, besides reading the object.
     # Each `Attributes` is a verb, an API group, a resource and a namespace.

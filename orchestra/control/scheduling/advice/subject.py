@@ -38,7 +38,7 @@ class ReplacementOrder(Enum):
     COUNTED = auto()
     # Like a StatefulSet: a new pod replaces the old pod of the same name.
     BY_NAME = auto()
-    # Like a DaemonSet: a new pod replaces the old pod on the same node, and no pod waits for another one.
+    # Like a DaemonSet: a new pod replaces the old pod on the same node, independently of the other nodes.
     BY_NODE = auto()
 
 

@@ -8,8 +8,8 @@ A pod is represented by its "shape" (PodShape): the fields that affect schedulin
 bound to a node or assumed on one. An "owner" is the uid of a pod's controller.
 
 A `NodeView` is the state of one node. `NumberedNodes` gives each node a `number`, so that a set of nodes can
-be a bitmask, in which the node has its `bit`. `toggle_nodes` flips that bit in one bitmask of a dictionary.
-A `ChangeLog` lists the numbers of changed nodes, from which caches catch up when they are next used.
+be a bitmask, in which the node has its `bit`. `toggle_nodes(masks, key, bit)` is `masks[key] ^= bit`: it adds
+or removes a node. A `ChangeLog` lists the numbers of changed nodes, so that caches recompute only those.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -73,8 +73,9 @@ class ClusterView:
         if changes_domains:
             self.topology.domains_changed()
         elif view.taints != taints:
-            # Some topology counts cover only the nodes that a pod's constraints allow. After a change of
-            # taints, those sets of nodes may differ, so updating the old counts would only cost time.
+            # A "partial" counter is a cached count of pods on only those nodes that some pod's constraints
+            # allow. With other taints, the constraints may allow other nodes, so the counter may never be
+            # requested again. Dropping it saves the work of keeping it current.
             self.topology.drop_partial_counters()
         for shape in moving:
             self.count(view, shape, 1)

@@ -1,9 +1,11 @@
 """Pod Security admission: checks a pod against the level that its namespace's labels choose.
 
 The admission plugins call `level_of` and `violations`. Version labels are ignored: the latest rules always
-apply. Two annotations of Orchestra's own need the level privileged. DEVICES_ANNOTATION passes host devices to
-a container. NODE_FILES is for containers that run on the node's own files instead of an image, and needs that
-level only with the value "live", with which they also see the node's later changes to those files.
+apply. Two pod annotations that only Orchestra has need the level privileged:
+
+- DEVICES_ANNOTATION passes host devices to a container.
+- NODE_FILES, if its value is "live". In Orchestra a container may have no image, and then normally sees the
+  node's file system through an overlay. With "live" it sees that file system directly, read-only.
 
 Source: Kubernetes, "Pod Security Standards".
 """
