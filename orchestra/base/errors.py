@@ -31,8 +31,8 @@ class Violation(NamedTuple):
     def lenient(self) -> bool:
         """Whether the earlier release Orchestra 0.4.0 accepted objects with this violation.
 
-        Such a violation fails only writes through the Kubernetes REST API, and writes of custom objects
-        through Orchestra's gRPC API. Other writes are stored with a warning, so that old clients still work.
+        The Kubernetes REST API rejects such an object. Orchestra's own gRPC API stores it and returns a
+        warning, so that old clients still work, unless the object is a custom resource.
         """
         return isinstance(self, LenientViolation)
 
@@ -72,14 +72,14 @@ class ApiError(OrchestraError):
     """
 
     reason: ClassVar[str] = "InternalError"
-    # Whether an admission webhook or an admission policy caused the error. The same write may then succeed
-    # later.
+    # Whether an admission webhook or an admission policy caused the error. A retry may then succeed, because
+    # the webhook or policy may decide differently later.
     is_from_review = False
     # For an error of an admission webhook: the fields of the Status object, which the REST API returns
     # unchanged.
     given_status: dict[str, object] | None = None
-    # Whether the function `invalid` below has built the message from `violations`, so that it can be built
-    # again from other violations.
+    # Whether the function `invalid` below has built the message from `violations`. Only then may the REST
+    # API rebuild the message, after it has changed the violations' paths to match Kubernetes'.
     message_lists_violations = False
 
     def __init__(

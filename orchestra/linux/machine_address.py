@@ -1,9 +1,9 @@
 """Adds a virtual IP to one of this machine's interfaces, and announces to the neighbours that it is here.
 
-The virtual IP (flag `--virtual-ip`) is one address for all masters, the control-plane servers. They elect the
-one whose machine gets it in `orchestra/master/virtual_ip.py`, which calls this module. Unlike the address of
-a LoadBalancer Service, it is a real address of the machine, so the kernel answers ARP and NDP for it. The
-address has a short lifetime, so the kernel removes it if the master is killed or frozen and stops renewing.
+The virtual IP (flag `--virtual-ip`) is one address for all masters, the control-plane servers. One of them is
+elected to hold it by `orchestra/master/virtual_ip.py`, which calls this module. It is a real address of that
+master's machine, so the kernel answers ARP and NDP for it. The address has a short lifetime, so the kernel
+removes it if the master is killed or frozen and stops renewing.
 """
 
 import asyncio

@@ -238,9 +238,9 @@ class Channel(Protocol):
     async def wait_until_unresponsive(self) -> None:
         """Keeps pinging the server, and returns once it has not responded for `Keepalive.probe_timeout_ms`.
 
-        It returns at once if the ping of an earlier wait has already been unanswered for that long, or if no
-        connection is open. It does not close the connection. With the grpcio engine, which cannot ping on
-        demand, it never returns.
+        An unanswered ping from an earlier call of this method counts too, so it may return at once. It also
+        returns if no connection is open. It does not close the connection. With the grpcio engine, which
+        cannot ping on demand, it never returns.
         """
         ...
 
@@ -280,8 +280,8 @@ class Tls:
     # Whether the server also accepts connections without TLS, on the same port.
     allows_plain_text: bool = False
     # On a client, the name that the server's certificate must be valid for, or "" for the host that is
-    # dialed. Within a cluster, both clients and servers set it. A side that sets it accepts only TLS 1.3,
-    # except on a port that also serves HTTP/1.1.
+    # dialed. Any non-empty value also raises the minimum TLS version from 1.2 to 1.3, so the cluster's own
+    # servers set it too. A server that also serves HTTP/1.1 still accepts TLS 1.2.
     server_name: str = ""
     # A client's additional check. It receives the server's certificate and the CA certificate at the end of
     # its chain, both as DER. It returns a reason to reject the server, or "" to accept it.

@@ -136,7 +136,7 @@ class FlagSources:
             flag = known.get(variable)
             origin = f"${variable}"
             if flag is None:
-                # Only a warning: a Service named orchestra-master gives pods variables with this prefix.
+                # Not an error: in a pod, Kubernetes may set variables like ORCHESTRA_MASTER_SERVICE_HOST.
                 near = _closest_name(variable.removeprefix(prefix), self.flags)
                 hint = f", did you mean ${prefix}{self.flags[near].attribute.upper()}?" if near else ""
                 self.warnings.append(f"{origin} names no flag and is ignored{hint}")

@@ -93,9 +93,8 @@ class ImageCalls:
                 # A retry is safe only if the request was not sent, or certainly had no effect (`not_done`).
                 if error.sent and not failed.not_done:
                     raise failed from None
-                # Try the next master. `answered` says that this one was reached. Several masters may then be
-                # electing a leader, so retrying may last longer. `wait_for_retry` returns False once the time
-                # has run out.
+                # Try the next master, unless the time has run out. If a master has received the request and
+                # refused it, a leader election may be under way, so `answered` allows more time for retries.
                 self._connection.fail_over(endpoint)
                 if not await attempts.wait_for_retry(answered=error.sent):
                     raise failed from None

@@ -75,9 +75,9 @@ class FleetRestore:
                 # This revokes the agent's credentials.
                 await cluster.remove_from_cluster(name, AGENT)
                 await cluster.run("delete", "node", name, "--ignore-not-found")
-                # Force-delete the node's pods. Otherwise their replacements would wait until the node's lease
-                # (the masters' promise not to start its pods elsewhere) is certain to have expired. That wait
-                # is needless here, since only the former cluster's masters have given this node a lease.
+                # Force-delete the node's pods, so that their replacements start at once. Normally the masters
+                # first wait until a disconnected agent must have killed its pods. That is needless here,
+                # because these pods ran in the former cluster, and never in the restored one.
                 pods = "pods", "-A", f"--field-selector=spec.nodeName={name}"
                 await cluster.run("delete", *pods, "--force", "--grace-period=0")
         if self.has_volumes:

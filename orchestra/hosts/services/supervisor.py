@@ -45,7 +45,7 @@ _RESTART_DELAY_MAX_SECONDS = 10.0
 _BACKOFF_RESET_SECONDS = 30.0
 # How long a child may take to exit after SIGABRT, before it gets SIGKILL.
 _ABORT_SECONDS = 5.0
-# The longest single wait for events. It bounds how much of a machine's freeze counts against the child.
+# The longest single wait for events. If the machine is paused, a deadline draws nearer by at most this much.
 _WAIT_MAX_SECONDS = 15.0
 # This is at least a pipe's capacity, so that one read takes all pending output.
 _READ_BYTES = 1 << 20
@@ -116,8 +116,8 @@ class ServiceSupervisor:
         readable = select.select(
             [self._output, self._signals, self._notify_socket.fileno()], [], [], seconds
         )[0]
-        # If the whole machine was frozen, the wait took longer than asked. That excess is not the child's
-        # fault.
+        # If the machine was paused (a suspended VM, say), the wait took longer than `seconds`. The child
+        # could not run either, so the excess does not count toward its deadline.
         self._seconds_left -= min(time.monotonic() - began, seconds)
         code = self._child.poll() if self._child else None
         with contextlib.suppress(BlockingIOError):
@@ -125,8 +125,8 @@ class ServiceSupervisor:
         if self._notify_socket.fileno() in readable:
             self._handle_notification(self._notify_socket.recv(4096).decode(errors="replace"))
         if self._signals in readable:
-            # Read only one signal, which arrived before the poll above. A later SIGCHLD stays in the pipe, so
-            # that the next wait returns at once and the exit is not missed.
+            # Read only one signal. A second one could be a SIGCHLD for an exit after `poll()` above. It has
+            # to stay in the pipe, so that the next `select` returns at once and the exit is noticed.
             self._handle_signal(os.read(self._signals, 1)[0])
         if code is not None:
             self._handle_exit(f"exited with code {code}" if code >= 0 else f"was ended by signal {-code}")

@@ -45,9 +45,9 @@ _ERROR_BODY_BYTES_MAX: Final = 1 << 16
 class RegistrySession:
     """Sends authenticated HTTP requests to one endpoint.
 
-    Credentials go only to the endpoint, to servers below its domain that ask for them, and to the token
-    servers that these name. Any other server that a redirect leads to gets at most an anonymous token.
-    `is_last` means that the caller has no other server to try, so a request is retried after a server error.
+    Credentials go only to the endpoint, to its subdomains if they ask for them, and to the token server in
+    their WWW-Authenticate header. Any other server that a redirect leads to gets at most an anonymous token.
+    Server errors are retried only with `is_last`, which means that the caller has no other endpoint to try.
     """
 
     def __init__(self, endpoint: RegistryEndpoint, *, is_last: bool = False) -> None:
@@ -120,7 +120,7 @@ class RegistrySession:
             try:
                 response = await self._send(method, url, {**headers, **secret}, body)
             except aiohttp.ClientConnectionError as error:
-                # HUNG_UP takes the place of an HTTP status. A pause of None means that there is no retry.
+                # HUNG_UP is a pseudo HTTP status for "closed without a response". None means no retry.
                 pause_s = retries.pause_s(HUNG_UP) if _has_hung_up(error) else None
                 if pause_s is None:
                     raise

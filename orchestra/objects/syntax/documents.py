@@ -1,8 +1,8 @@
 """Parses the bytes of a manifest, a patch or a similar file into documents, whether it is YAML or JSON.
 
-Time and memory are bounded for any input: the size is checked before parsing, and the size of a YAML alias is
-counted before it is expanded. A `Budget` tracks how many more values a document may have, and how much more
-aliases may expand to.
+Time and memory are bounded for any input: the size is checked before parsing, and the size of a YAML alias
+(`*name`) is counted before it is expanded. A `Budget` counts down two limits: the number of values in a
+document (`values`), and the total size of all expanded aliases (`is_used_up` once that is exceeded).
 
 A `Document` has the `root` of its tree of values, which is None if the document cannot be parsed. Its
 `problems` are its syntax errors, each a `TreeProblem`.
@@ -38,7 +38,7 @@ def read_documents(data: bytes, budget: Budget) -> Iterator[Document]:
     try:
         yield from read_json(text, budget)
     except Unreadable as not_json:
-        # Exceeding the limit on alias expansion (`is_used_up`) or on the number of values is final.
+        # A text that has exceeded a limit is not tried again as YAML.
         if budget.is_used_up or budget.values < 0:
             raise
         # The text may be YAML in flow style, such as {a: b}. If not, report the JSON error.

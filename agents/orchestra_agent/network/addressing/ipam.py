@@ -4,9 +4,9 @@ Each pod gets a pod number, which is the offset of its address in the node's CID
 families. A pod's primary address is its address in the cluster's first IP family. A `NetworkLayout` describes
 the node's network: its `families` have the node's CIDRs, and `pod_numbers` is the range of usable numbers.
 
-The pool is kept only in the memory of the agent (the node daemon, like the kubelet), so no address can leak.
-Each pod's addresses are stored with the pod, on the node's disk and in the pod's status. After the agent
-restarts, the code that sets up pod sandboxes reserves them again.
+`AddressPool` is kept only in the memory of the agent (the node daemon, like the kubelet). After a restart,
+the agent rebuilds it with `reserve`, from the addresses stored with each pod on the node's disk and in the
+pod's status. So an address whose pod is gone cannot stay allocated across a restart.
 """
 
 from collections.abc import Collection, Sequence

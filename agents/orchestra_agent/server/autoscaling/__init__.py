@@ -1,6 +1,6 @@
 """Measures the CPU and memory of the pods that HorizontalPodAutoscalers target, for the control plane.
 
-This package is part of the agent (the node daemon, like the kubelet). The control-plane process that runs the
-controllers sends the list of these *followed* pods. The agent imports this package only when it first gets
-such a list. Start with `reporter.py`; docs/pod-loads.md describes the behaviour.
+This package is part of the agent (the node daemon, like the kubelet). The control plane sends the agent a
+list of the pods to measure, which the code calls the *followed* pods. The agent imports this package only
+when it first gets such a list. Start with `reporter.py`; docs/pod-loads.md describes the behaviour.
 """

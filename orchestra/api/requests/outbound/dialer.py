@@ -1,8 +1,8 @@
 """The TCP connections from a master to webhooks and aggregated servers, which `pools.py` keeps for reuse.
 
 A master is a control plane server. `dial` connects directly. A connection to a pod is instead a tunnel
-through its node's agent (Orchestra's kubelet). The leader, the master to which the agents are connected,
-relays it. `BackgroundConnection` keeps either type open beyond the request that created it.
+through the leader (the master to which the agents are connected) and the agent (Orchestra's kubelet) of the
+pod's node. `BackgroundConnection` keeps either type open beyond the request that created it.
 """
 
 import asyncio
@@ -106,8 +106,8 @@ async def _fail_after(leader_changed: Callable[[], Awaitable[None]]) -> None:
     # If the store becomes unavailable during the wait, the tunnel fails as it does after a change of leader.
     with suppress(StoreUnavailable):
         await leader_changed()
-    # `not_done` makes `pools.py` connect again if the tunnel was still being opened. An HTTP request that has
-    # been sent may have reached the server, so `pools.py` sends it again only if it is safe to repeat.
+    # `not_done` marks the error as safe to retry: `pools.py` connects again if the tunnel was still being
+    # opened. If an HTTP request was already sent, `pools.py` repeats it only if a duplicate is harmless.
     raise Unavailable("the leading master has changed", not_done=True)
 
 

@@ -18,8 +18,8 @@ log = get_logger("controllers.node")
 
 # Each newly connected agent restarts the startup grace of the agents that are still missing. In total, this
 # delays their deadline by at most GRACE_EXTENSIONS_MAX grace periods, plus one for every NODES_PER_EXTENSION
-# nodes. Large clusters need that, because a master may accept only ten agents a second if each needs its full
-# state.
+# nodes. Large clusters need longer, because as few as ten agents a second can connect when the master has to
+# send each of them all its pods and other objects.
 GRACE_EXTENSIONS_MAX = 5
 NODES_PER_EXTENSION = 50
 
@@ -80,8 +80,8 @@ class NodeHealth:
 
         For LOST, it is when the node was lost. For AWAITED (not connected since the master started) and
         RESTARTING (disconnected for an announced restart), it is the deadline for connecting. For
-        SHUTTING_DOWN (the machine has announced its shutdown), it is when even the pods with the priority
-        system-cluster-critical or higher are evicted. For CONNECTED, it is None.
+        SHUTTING_DOWN (the machine has announced its shutdown), it is the latest time to start evicting the
+        node's critical pods, which are evicted after its other pods. For CONNECTED, it is None.
         """
         connection = self._liveness.state(name)
         if connection is None:
@@ -96,7 +96,7 @@ class NodeHealth:
         return (AgentState.RESTARTING if now_ns < suspect_ns else AgentState.LOST), suspect_ns
 
     def evict_not_before_ns(self, name: str) -> int:
-        """Returns the time before which a current or recent disruption keeps a lost node's pods."""
+        """Returns the earliest time to evict a lost node's pods, given a current or recent disruption."""
         spared_ns = self._no_eviction_until_ns.get(name, 0)
         if self.disruption is Disruption.NONE:
             return spared_ns
@@ -144,8 +144,8 @@ class NodeHealth:
         begins_ns = min(
             max(since_ns, self._liveness.last_new_node_ns), since_ns + extensions * self._grace_ns
         )
-        # Large clusters send heartbeats less often, so their agents notice later that the previous master is
-        # gone. The slack is that additional time.
+        # In a large cluster, heartbeats are less frequent, so agents take `slack_ns` longer to notice that
+        # the previous master is gone and to connect to this one.
         return begins_ns + self._grace_ns + self._liveness.slack_ns
 
     def _track(self, name: str, now_ns: int) -> None:

@@ -52,9 +52,9 @@ class Exclusion(NamedTuple):
     reason: str
     # Whether evicting pods may help. False corresponds to kube-scheduler's UnschedulableAndUnresolvable.
     is_resolvable: bool = False
-    # The rule, and the number of pods that it matches in each topology domain. For the reason "existing pods
-    # anti-affinity", the rule is another pod's. Both are None if the pod is excluded because it has an
-    # invalid selector.
+    # The rule, and the number of pods that it matches in each topology domain. The rule is this pod's own, or
+    # another pod's anti-affinity term that matches this pod. Both are None if this pod is excluded because it
+    # has an invalid selector.
     rule: AffinityTerm | SpreadConstraint | None = None
     counter: DomainCounter | None = None
     # For a spread constraint: the number of matching pods in the emptiest domain (the "global minimum").

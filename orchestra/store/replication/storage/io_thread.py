@@ -13,7 +13,7 @@ T = TypeVar("T")
 
 
 class IoThread(Protocol):
-    """Runs blocking operations in order, one at a time. The simulation tests use no thread for it."""
+    """Runs blocking operations in order, one at a time. Tests substitute fakes that start no thread."""
 
     async def run(self, operation: Callable[[], T]) -> T:
         """Runs an operation and returns its result. It completes even if the caller is cancelled."""

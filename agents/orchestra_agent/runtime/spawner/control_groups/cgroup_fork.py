@@ -33,7 +33,8 @@ def fork_into(group: str) -> int:
 def can_fork_into(group: str) -> bool:
     """Tests whether `fork_into` works, by forking a process that exits at once.
 
-    Some kernels kill that process if a neighboring cgroup was killed earlier (through its file cgroup.kill).
+    It also detects a bug of some kernels: after a write to one cgroup's `cgroup.kill`, they wrongly kill
+    processes that are later forked into a different cgroup.
     """
     # The test uses a new cgroup below `group`, because a cgroup that enables controllers in its
     # cgroup.subtree_control cannot have processes itself.

@@ -3,9 +3,11 @@
 `gateways/status_writer.py` passes in the Gateway's plan (what should be served) and the observed state.
 
 Nodes run an HTTP proxy that serves Ingresses and Gateways, and a "front" is a port on which these proxies
-listen. For each of its ports, a Gateway has a front of its own (`plan.fronts`), which clients reach through
-its Service. Without a pool of load-balancer addresses, it may also be served on that port of the nodes' own
-addresses, which it shares with Ingresses and other Gateways (`plan.node_fronts`). Both are keyed by port.
+listen. A Gateway has up to two fronts for each listener port, in two dictionaries keyed by that port:
+
+- `plan.fronts`: a front for this Gateway alone, which clients reach through the Gateway's Service.
+- `plan.node_fronts`: the listener's port (such as 80) on the nodes' IP addresses, shared with Ingresses and
+  other Gateways. Gateways get these only if the cluster has no IP addresses for LoadBalancer Services.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -121,7 +123,7 @@ def _listener_programmed(plan: GatewayPlan, listener: Listener, observed: Observ
     for condition in (listener.accepted, plan.accepted):
         if not condition.is_true:
             return ConditionValue(False, "Invalid", condition.message)
-    # If an HTTPS listener lacks a usable certificate, this is its false condition Programmed.
+    # `certificate_error` is a condition Programmed=False, set if an HTTPS listener has no usable certificate.
     if listener.certificate_error:
         return listener.certificate_error
     if why := _why_certificate_invalid(listener, observed.now):
@@ -142,7 +144,7 @@ def _node_addresses(plan: GatewayPlan, observed: ObservedGateway) -> list[str]:
     """Returns the addresses of the nodes that serve every port of a Gateway at that same port number."""
     if plan.node_fronts.keys() != plan.fronts.keys():
         return []
-    # `node.port` is the port on which that node really serves the front, which may be another one.
+    # A node may have to listen on a substitute port, such as 8080 for 80. `node.port` is its actual port.
     first, *others = (
         [node.public_addresses for node in observed.front_statuses[front.name].nodes if node.port == port]
         for port, front in plan.node_fronts.items()
@@ -154,8 +156,8 @@ def _node_addresses(plan: GatewayPlan, observed: ObservedGateway) -> list[str]:
 def _service_addresses(plan: GatewayPlan, observed: ObservedGateway) -> Sequence[str]:
     """Returns the addresses of a Gateway's Service.
 
-    A load balancer's address is returned even before it is served, because DNS and certificates need it
-    first.
+    A load balancer's address is returned even before a node serves the Gateway, so that DNS records and
+    certificates can already be set up for it.
     """
     service = observed.service
     if isinstance(service, str):
