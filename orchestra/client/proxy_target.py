@@ -54,8 +54,8 @@ async def service_endpoint(client: Client, namespace: str, target: Target) -> tu
     random.shuffle(endpoints)
     for name, number in endpoints:
         try:
-            # A slice may list a host port to which the node has mapped the container's port. `declared_port`
-            # translates it back to the containerPort, which a stream to the pod must name.
+            # If the node has mapped the containerPort to a host port, the EndpointSlice lists the host port.
+            # `declared_port` returns the containerPort, which callers need to request a port-forward.
             return name, declared_port(await client.get(POD, namespace, name), number)
         except NotFound:
             continue

@@ -204,7 +204,7 @@ class Watch(Stream, Generic[ObjectT_co]):
             self._empty_object = api.Object(**{field: type(obj)(**typed)}).SerializeToString()
 
     def _end_initial(self) -> None:
-        """Queues DELETED events for objects that broken calls have yielded, and that no longer exist."""
+        """Queues DELETED events for objects that were listed before a reconnect, but not again after it."""
         for namespace, name in sorted(self._earlier_keys - (self._initial_keys or set())):
             gone = api.Object.FromString(self._empty_object)
             unwrap(gone).metadata.namespace = namespace
@@ -288,7 +288,7 @@ class LogStream(Stream):
         assert self._endpoint is not None
         assert self._attempts is not None
         self._connection.fail_over(self._endpoint)
-        # If a master has `answered`, the retries may last longer, to wait for the end of an election.
+        # With `answered`, retries may go on for longer: a master was reached, and may be electing a leader.
         if is_too_late or not await self._attempts.wait_for_retry(answered=not unsent):
             raise failed from None
 
@@ -302,7 +302,8 @@ class LogStream(Stream):
         if chunk.data:
             self._attempts = None
         elif chunk.position != options.position:
-            # The log starts, or its old position was rotated away: everything that follows is new.
+            # An empty chunk announces where this call starts reading. It is not where we asked to resume
+            # (this is the first call, or the log was rotated), so there are no duplicates to skip.
             self._yielded_since_position = self._received_since_position = 0
         data = chunk.data[max(0, self._yielded_since_position - self._received_since_position) :]
         self._received_since_position += len(chunk.data)

@@ -1,10 +1,11 @@
 """Wakes a Service that was scaled to zero, and keeps it awake during a request that this master sends to it.
 
-Orchestra can scale an idle workload to zero, and scales it up again when its Service is used. The REST API's
-proxy and the calls to webhooks go directly to pods, so they report their use to the leader (the master that
-runs the controllers). They make a streaming call with a `UseRequest`: the leader keeps the workload running
-while that call is open, and sends a message on it once an endpoint is ready. The call is made through
-`PodStreams.open`, which also opens the streams of exec and port-forward, and forwards calls to the leader.
+Orchestra can scale an idle workload to zero, and scales it up again when its Service is used. For the `proxy`
+subresource and for webhooks, a master connects directly to a pod and bypasses the Service. So it must tell
+the leader (the master that runs the controllers) that the Service is in use.
+
+It does so in a streaming call with a `UseRequest`: the leader keeps the workload running while that call is
+open, and sends a message on it once an endpoint is ready. `PodStreams.open` routes the call to the leader.
 """
 
 import asyncio

@@ -95,8 +95,8 @@ class Applier:
     async def _send(self, obj: ApiObject, dry_run: bool) -> tuple[ApiObject, str]:
         client = self._session.client
         options = self._session.options
-        # The objects of this dry run that admission looks up for `obj`, such as its Namespace. They are sent
-        # along, because the server does not have them.
+        # A dry run stores nothing, so admission would not find an object from an earlier manifest, such as
+        # the Namespace of `obj`. Such objects are sent along with `obj`.
         planned = self._planned.needed_by(obj)
         if not options.server_side:
             return await client.apply(obj, dry_run=dry_run, planned=planned)

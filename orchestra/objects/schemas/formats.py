@@ -29,7 +29,7 @@ def _is_date(text: str) -> bool:
     if match is None:
         return False
     try:
-        # Python has no year 0, which is a leap year like 2000.
+        # The year 0000 is valid, but Python rejects it. Check 2000 instead, since both are leap years.
         date(int(match[1]) or 2000, int(match[2]), int(match[3]))
     except ValueError:
         return False

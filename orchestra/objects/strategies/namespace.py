@@ -3,8 +3,8 @@
 A Namespace is a scope for object names. Deleting it deletes all objects in it. The base class in
 `strategy.py` documents each attribute and hook of a strategy.
 
-A violation that is added to `errors.lenient` rejects only writes through Kubernetes' REST API. Writes through
-Orchestra's own gRPC API succeed with a warning, because Orchestra 0.4.0 accepted such objects.
+`errors.lenient` is for rules that Orchestra 0.4.0 did not enforce. Breaking one fails a write through the
+Kubernetes REST API. Orchestra's own gRPC API only warns, so that existing manifests keep working.
 `errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
 """
 

@@ -4,9 +4,9 @@ The replica is a periodic copy of a PersistentVolume on another node. When the v
 *last copy* makes the replica complete. Node drains, reboots and shutdowns use this module to wait for that
 copy. To fail over is to continue with the replica when the volume's node is lost.
 
-The control plane writes the replica's state and the reason against a failover into two annotations of the
-volume. A third annotation has a JSON record of the volume's copies, which `read_copies` parses. The state and
-the reason are not part of that record, because Orchestra 0.4.0 rejects a record with unknown fields.
+The control plane writes two annotations on the volume, REPLICA_STATE and NO_FAILOVER. A third annotation has
+a JSON record of the volume's copies, which `read_copies` parses. The first two are not fields of that record,
+because Orchestra 0.4.0 rejects a record with unknown fields.
 """
 
 from collections.abc import Iterable
@@ -43,8 +43,9 @@ def why_no_last_copy(volume: storage.PersistentVolume) -> str:
         copies = read_copies(volume)
     except BadRequest as error:
         return error.message
-    # `problem` is why the last update of the replica failed, and `why_held` is why no pod may start with the
-    # volume. The latter counts only if no task, such as a move to another node or a restore, is in progress.
+    # `problem` is why the last update of the replica failed. `why_held` returns why pods are barred from the
+    # volume, or "". A running task, such as a move or a restore, bars them only temporarily, so the copy can
+    # still be expected then.
     return copies.problem or ("" if copies.task else volumes.why_held(volume))
 
 

@@ -32,7 +32,7 @@ def keeps_pods(kind: Kind) -> bool:
 
 
 def progress_of(obj: "ScalableObject | apps.DaemonSet") -> RolloutProgress:
-    """Returns the progress of a workload. Of a Deployment, at most the updated pods count as available."""
+    """Returns the progress of a workload. A Deployment's `available` is capped at its updatedReplicas."""
     if isinstance(obj, apps.DaemonSet):
         available = obj.status.numberAvailable
         wanted = obj.status.desiredNumberScheduled
@@ -103,8 +103,8 @@ def _stateful_set_status(obj: apps.StatefulSet) -> tuple[str, bool]:
             return f"Waiting for partitioned roll out to finish: {counts}...", False
         return f"partitioned roll out complete: {updated} new pods have been updated...", True
     counts = f"{updated} pods at revision {status.updateRevision}..."
-    # kubectl compares currentRevision with updateRevision here. That is unreliable, because the two are equal
-    # as soon as an unfinished update is undone.
+    # kubectl waits for currentRevision to equal updateRevision instead. But if an unfinished update is rolled
+    # back, the two are equal at once, while some pods still run the abandoned revision.
     if updated < max(wanted, status.replicas):
         return f"waiting for statefulset rolling update to complete {counts}", False
     return f"statefulset rolling update complete {counts}", True

@@ -46,7 +46,7 @@ def snapshot(machine: KvStateMachine) -> Iterator[bytes]:
         compact_revision=machine.compact_revision,
         alarms=[pb.Alarm(member=raised.member, alarm=raised.alarm) for raised in machine.alarms.raised()],
     )
-    # `remaining_seconds` is the time that a lease gets when a new Raft leader takes over.
+    # A new Raft leader restarts each lease's countdown at `remaining_seconds`, which is at most its TTL.
     leases = [
         (record.lease, record.ttl_seconds, record.remaining_seconds)
         for record in sorted(machine.leases.values(), key=lambda record: record.lease)
@@ -95,7 +95,8 @@ def _chunks(
 def _group_into_chunks(kvs: Iterable[KeyValue | None]) -> Iterator[list[KeyValue]]:
     """Groups records into chunks.
 
-    None stands for a skipped record. It counts towards the size too, which bounds the time for one chunk.
+    None stands for a record that `snapshot` has left out of the base. It counts towards the size too, so that
+    a long run of them cannot make one chunk take long to produce.
     """
     records: list[KeyValue] = []
     size = 0

@@ -90,7 +90,8 @@ class ReadIndexState:
 class IncomingSnapshot:
     """A snapshot that a follower is receiving from the leader, in chunks."""
 
-    # The `term` and `stream` of its chunks. A later attempt to send a snapshot has a greater pair.
+    # Identifies the leader's attempt to send it: the leader's term, and the attempt's number (`stream` in
+    # each chunk). A later attempt has a greater pair.
     stream_id: tuple[int, int]
     # How many chunks have been accepted, which is also the sequence number of the next one expected.
     received: int = 0
@@ -129,8 +130,9 @@ class RaftState:
     # Ticks since this member started.
     now_tick: int = 0
     # On the leader: ticks since its last check that a majority is active. On other members: ticks since the
-    # leader's last message or the last restart of the timer. While this member's vote is being written to
-    # disk, it decreases instead, even below 0, since the other voters' disks may be just as slow.
+    # leader's last message or the last restart of the timer. While this member knows no leader and is writing
+    # its vote to disk, each tick subtracts 1 instead, even below 0. So a slow write extends the election by
+    # its own duration, which gives the other voters time to write their votes to equally slow disks.
     election_elapsed: int = 0
     # A member that does not lead starts an election when `election_elapsed` reaches this randomized value.
     election_timeout: int = 0
@@ -154,12 +156,12 @@ class RaftState:
     # On a candidate or pre-candidate: the members that have answered the current vote or pre-vote, and
     # whether each granted it.
     votes: dict[int, bool] = field(default_factory=dict)
-    # The votes, but not the pre-votes, on this member's candidacy in `term`. Unlike `votes`, they are kept
-    # when the candidate times out and begins a pre-vote, because a voter with a slow disk answers late. They
-    # are cleared when this member becomes a follower or the leader.
+    # The answers to this member's real vote requests (not pre-votes) in `term`. A candidate that times out
+    # begins a pre-vote, which resets `votes` but not this field, so that a late vote can still complete its
+    # majority. It is cleared when this member becomes a follower or the leader.
     candidacy_votes: dict[int, bool] = field(default_factory=dict)
-    # The last term that this member has announced to the other voters while its vote was still being written.
-    # The announcement keeps them from becoming candidates in the same term; see `election.announce_term`.
+    # A candidate cannot request votes until its own vote is on disk. Meanwhile it sends the other voters just
+    # its new term, so that they do not become candidates in that term too. This is the last such term.
     announced_term: int = 0
 
     # Conditions that the driver sets.

@@ -24,9 +24,9 @@ _BATCH_WAIT_S: Final = 0.002
 _EVENTS_MAX: Final = 512
 # A master ignores the events of a report beyond this number.
 _EVENTS_PER_MESSAGE: Final = 200
-# The reasons of the Events that precede a container's start. These Events do not trigger a send. They go with
-# the next one, usually for the container's status report, or else after the next heartbeat, so that the
-# master does not spend time on writing them while the pod starts.
+# The reasons of the Events that precede a container's start. These Events stay queued until something else is
+# sent, usually the pod's status, or until the next heartbeat. So the master does not spend time on storing
+# them while the pod starts.
 _REASONS_BEFORE_START: Final = frozenset(("Pulled", "Created"))
 _IDLE_REPORTS_MAX: Final = 64
 _LOAD_REPORTS_MAX: Final = 512
@@ -59,8 +59,8 @@ class AgentOutbox:
         # NAMESPACE/NAME of the Services whose workloads should be scaled up from zero.
         self._services_to_wake: set[str] = set()
         self._idle: deque[wire.IdleReport] = deque(maxlen=_IDLE_REPORTS_MAX)
-        # Grows with each pod report, and serves as the id of a receipt: a receipt is valid only while this
-        # still equals its id. It starts at 1, because 0 asks for no receipt.
+        # Grows with each pod report. A heartbeat sends this number to request a receipt, and the receipt has
+        # it as its id. It starts at 1, because 0 in a heartbeat means that no receipt is requested.
         self.pod_report_count = 1
         # The digest of the valid receipt, or b"" if there is none.
         self._receipt = b""
@@ -186,9 +186,10 @@ class AgentOutbox:
         self._shutdown_sent = self._proxy_sent = False
 
     async def wait_for_more(self, *, closing: bool) -> None:
-        """Waits a moment, so that more reports can share a message.
+        """Waits for _BATCH_WAIT_S if several pod reports are queued, and otherwise yields to the event loop.
 
-        `closing` means that the agent is about to end the stream. A single report then does not wait at all.
+        If the agent is `closing` the stream, and at most one pod report or Event is queued, it returns
+        without yielding.
         """
         if len(self._pods) + len(self._events) > 1 or not closing:
             await asyncio.sleep(_BATCH_WAIT_S if len(self._pods) > 1 else 0)

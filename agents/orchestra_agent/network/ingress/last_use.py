@@ -13,8 +13,8 @@ from orchestra_agent.network.ingress.haproxy.desired import Address, RequestCoun
 class LastUseTracker:
     """Tracks when each Service was last used.
 
-    In doubt it records a later time, so that a busy Service keeps its pods. A reload of HAProxy counts as
-    use, because the last counts of the old worker process are lost.
+    A recorded time may be later than the real last use, which errs towards keeping a Service's pods. A
+    reload of HAProxy counts as use, because the last counts of the old worker process are lost.
     """
 
     def __init__(self) -> None:

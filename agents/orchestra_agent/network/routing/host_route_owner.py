@@ -1,9 +1,9 @@
 """Elects the node whose nftables rules serve the connections from the machine's own programs to cluster IPs.
 
-Several nodes may share a machine, and the rules of a node whose agent has died become stale. So the agents
-compete for a lock, which is an abstract Unix socket. `node_routes.py` then gives the winner the preferred
-routes to the Service CIDRs. The other agents connect to that socket, in order to notice when the winner
-exits.
+Several nodes may share a machine, each with its own rules and its own routes to the Service CIDRs. The rules
+of a node whose agent has died become stale. So the agents compete for a lock, which is an abstract Unix
+socket. The winner adds routes with a lower metric (see `node_routes.py`), so the kernel sends these
+connections to its node. The other agents connect to the socket, in order to notice when the winner exits.
 """
 
 import asyncio

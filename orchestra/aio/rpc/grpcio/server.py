@@ -22,7 +22,8 @@ from orchestra.aio.rpc.grpcio.keepalive_monitor import KeepaliveMonitor
 from orchestra.aio.rpc.limits import Keepalive
 from orchestra.base.errors import UsageError
 
-# grpcio's own ping timeout if peers may pause. KeepaliveMonitor closes dead connections much sooner.
+# The ping timeout that grpcio gets with `Keepalive.allows_pauses`. It is long, so that grpcio keeps a
+# suspended peer connected. KeepaliveMonitor closes dead connections much sooner.
 _PAUSE_MS_MAX: Final = 3_600_000
 # The key is (streams requests, streams responses).
 _MAKE_HANDLER: Final[Mapping[tuple[bool, bool], Callable[..., Any]]] = {

@@ -17,7 +17,7 @@ from orchestra.control.agents.session import AgentSession
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import metrics_v1_pb2 as metrics
 
-# An agent without a recent measurement takes one second to measure.
+# The timeout of a query. An agent may need one second to answer, since it computes rates from two samples.
 ANSWER_SECONDS: Final = 4.0
 
 

@@ -61,8 +61,8 @@ class _Unranked(NamedTuple):
 
     rule: routes.Rule
     tier: Tier
-    # For a rule that answers 503 in place of an invalid path, and so may match more requests ("is widened"):
-    # the pattern of that path, by whose length the rule is ranked.
+    # Set only for a rule that answers 503 in place of an invalid path: that path, as a regular expression.
+    # The rule matches a wider pattern (see `_invalid_path_rule`), but is ranked by the length of this one.
     widens: str | None = None
 
 
@@ -147,8 +147,8 @@ def translate(ingress: networking.Ingress, dependencies: IngressDependencies) ->
 
 class _Translator:
     def __init__(self, ingress: networking.Ingress, dependencies: IngressDependencies) -> None:
-        # The command `orchestra up` generates Ingresses for the applications that it deploys, with guessed
-        # host names. A user's own Ingress takes precedence over these, although it is younger.
+        # The command `orchestra up` deploys an application and generates an Ingress for it. The later tier
+        # lets a user's own Ingress for the same host win. Within one tier, the older Ingress wins a tie.
         self._tier = Tier.DEFAULT if is_made_by_up(ingress) else Tier.ROUTE
         self._metadata = ingress.metadata
         self._spec = ingress.spec
@@ -217,10 +217,12 @@ class _Translator:
         if self._spec.HasField("defaultBackend"):
             rule = self._rule(routes.Match(), self._spec.defaultBackend)
             for host in rules:
-                # If the Ingress has rules for a less specific host, a default backend here would hide them.
+                # Skip a.example.com if the Ingress also has rules for *.example.com or for all hosts. Its
+                # default backend would take the requests that should fall through to those rules.
                 if host and hosts.isdisjoint({"", f"*.{host.partition('.')[2]}"} - {host}):
                     rules[host].append(_Unranked(rule, Tier.DEFAULT))
-            # For all other hosts, the default backend of an Ingress without rules takes precedence.
+            # The default backend also serves unlisted hosts. If several Ingresses have one, an Ingress that
+            # has nothing but a default backend wins (DEFAULT) over those that also have rules (LAST).
             rules.setdefault("", []).append(_Unranked(rule, Tier.LAST if hosts else Tier.DEFAULT))
         if not self._settings.refusals:
             for host in sorted(hosts):
@@ -362,8 +364,9 @@ class _Translator:
     def _certificates(self, hosts: Collection[str]) -> dict[str, CheckedCertificate]:
         """Returns the certificate of each host that has one.
 
-        An entry of `spec.tls` without hosts applies to all `hosts` that its certificate covers, and to the
-        host "" (all names). For "", the proxy presents the certificate only if it covers the requested name.
+        `hosts` are the hosts of the Ingress's rules. If an entry of `spec.tls` lists no hosts, its
+        certificate is used for those of `hosts` for which it is valid, and for "", which stands for any host.
+        For "", the proxy presents the certificate only if it is valid for the name that the client requests.
         """
         found: dict[str, CheckedCertificate] = {}
         # The certificates of the entries without hosts.
@@ -416,7 +419,7 @@ class _Translator:
         if path.type == routes.Match.PREFIX and ACME_CHALLENGE_PATH.startswith(f"{path.value}/"):
             challenges = copy_of(rule)
             challenges.path.value = ACME_CHALLENGE_PATH
-            # It has the rank of the original rule, so that a rule written for challenges comes first.
+            # Keep the shorter path's rank, so that a user's explicit rule for ACME_CHALLENGE_PATH still wins.
             yield rank_rule(challenges)._replace(rank=original.rank)
         redirect = routes.Redirect(status=308, scheme="https")
         redirecting = rank_rule(routes.Rule(source=self._source, path=path, redirect=redirect))

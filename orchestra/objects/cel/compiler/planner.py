@@ -4,9 +4,10 @@ This is the last stage of `Environment.compile`. Each node becomes a "step": a f
 of the evaluation (`run`) and returns the node's value. Variables live in numbered "slots" of the run. A
 "fold" is the loop to which a macro such as `all` or `map` expands; `tree.py` describes the kinds of nodes.
 
-For speed, the fixed costs of the nodes are summed up at compile time. They are charged once for each branch
-that is taken, and once for each iteration of a loop. "Cost" is counted as in Kubernetes, and "work" is
-Orchestra's additional measure of time and memory (see `budget.py`).
+An evaluation has two budgets, and fails when either runs out: "cost" is counted as in Kubernetes, and "work"
+is Orchestra's additional measure of time and memory (see `budget.py`). For speed, a step does not subtract
+its own fixed cost. The costs of nodes that always run together, such as one branch of `?:` or the body of a
+loop, are added up at compile time, and subtracted ("charged") in one operation each time that they run.
 
 NONE is CEL's empty optional, and ABSENT stands for a missing key or value. `kind_of` returns the name of a
 value's CEL type. ACCUMULATOR is the name of the hidden variable in which a macro collects its result.
@@ -25,8 +26,8 @@ from orchestra.objects.cel.types import CelType
 from orchestra.objects.cel.values import ABSENT, NONE, Optional, kind_of
 
 Step = Callable[[EvalRun], Any]
-# Constants, has() and && have no cost, so each iteration of a loop is also charged work: one unit for this
-# many nodes in its body.
+# Constants, has() and && have no cost, so a loop over them alone would be free. Each iteration is therefore
+# charged 1 unit of work, plus 1 for every _NODES_PER_WORK nodes in the loop's body.
 _NODES_PER_WORK: Final = 8
 
 
@@ -138,7 +139,8 @@ class _Planner:
         accumulator = self._declare(node.name)
         planned_result = self.plan(result)
         slots = [self._declare(name) for name in node.value]
-        # A fold with this placeholder as its loop variable does not loop. It only sets the accumulator.
+        # Macros such as `optMap` define a local variable with a fold that does not loop: the accumulator is
+        # that variable. They mark such a fold by naming its loop variable UNUSED_VARIABLE.
         if node.value == (UNUSED_VARIABLE,):
             fold_step = _binding_step(accumulator, planned_start.step, planned_result.step)
         else:
@@ -230,7 +232,7 @@ def _quantifier_step(
 
 
 def _defer_error(run: EvalRun, error: EvalError) -> EvalError:
-    """Prepares an error to be kept for later, and charges the time that raising it took."""
+    """Drops the traceback of an error that may be raised again later, and charges work for catching it."""
     run.charge_work(8)
     return error.with_traceback(None)
 

@@ -287,12 +287,12 @@ class CredentialCache:
             kv = await self._store.get(store_layout.TRUST)
             stored = pb.Trust.FromString(kv.value if kv else b"")
             keys.adopt(stored)
-            # Start from this master's copy. If the store has no record yet, or it was deleted, this stores
-            # one.
+            # Start from `keys.trust` and not from `stored`, which is empty if the store has no record yet or
+            # the record was deleted. This write then creates it.
             trust = copy_of(keys.trust)
             if keys.path is None and not trust.keyring_version:
-                # There is no keyring yet, and this master has no file in which to keep a private key for
-                # decrypting one. So the record will hold the keyring unencrypted, in `clear_keyring`.
+                # There is no keyring yet, and this master has no key file. It could not decrypt a keyring
+                # after a restart, so the record will hold the keyring unencrypted, in `clear_keyring`.
                 trust.clear_keyring.SetInParent()
             change(trust, copy_of(keys.keyring))
             if trust == stored:
@@ -306,9 +306,10 @@ class CredentialCache:
         raise Conflict("other masters keep changing the cluster's keys: try again")
 
     async def bump_revision(self) -> None:
-        """Advances the store's revision without changing any credential. Raises: ApiError.
+        """Makes a dummy write, which advances the store's revision. Raises: ApiError.
 
-        Callers need such a write before they compact the store's history, or have it take a new snapshot.
+        It helps to purge unencrypted data after encryption at rest is turned on. Compaction discards only the
+        history before a revision, and Raft replaces its snapshot only if its log has grown.
         """
         await self._wait_for_revision(
             (await self._store.commit((), [Put(store_layout.CHANGES, b"")])).revision
@@ -341,9 +342,10 @@ class CredentialCache:
                 await keys.wait_for_newer(version)
 
     async def _confirm_trust(self) -> None:
-        """Saves this master's key file, confirms that in the Trust record, and shares the keyring.
+        """Saves this master's key file, reports its progress in the Trust record, and shares the keyring.
 
-        Commands such as `orchestra cluster secure` wait until every master has confirmed.
+        Its entry in `trust.masters` gets the stage, the keyring version and the number of encrypted resources
+        that it has saved. Commands such as `orchestra cluster secure` wait until every master confirms these.
         """
         keys = self.keys
         stage = keys.trust.stage
@@ -367,7 +369,8 @@ class CredentialCache:
                 trust_record.register_master(trust, keys.name, keys.public_key)
             own = trust.masters[keys.name]
             if own.public_key == keys.public_key:
-                # `stage_max` is SECURE, or OPEN if one of this master's listeners cannot switch to TLS.
+                # If one of this master's listeners cannot switch to TLS, `stage_max` is the first stage,
+                # OPEN. That keeps `orchestra cluster secure` from proceeding. Otherwise it sets no limit.
                 own.stage = min(stage, keys.stage_max)
                 own.keyring_version = keyring_version
                 own.encrypted = encrypted

@@ -2,8 +2,8 @@
 
 The nodes' HTTP proxies listen on these ports, so that several Gateways can each have, say, port 80. The
 code that computes the desired state of each Gateway (the planner, in `gateways.py`) allocates them. They are
-stored only in the Services. When another control plane server takes over the controllers, it adopts them from
-there. A `ResourceRef` is an object's kind, namespace and name.
+stored only as the `targetPort`s of the Services. A control plane server that takes over the controllers reads
+them from the Services and passes them to `adopt`. A `ResourceRef` is an object's kind, namespace and name.
 """
 
 from collections.abc import Collection
@@ -14,8 +14,8 @@ from orchestra.control.edge.gateways.plans.inputs import Fact, ResourceRef
 
 # The range lies above the ports that Orchestra assigns to pods, NodePorts, and Linux's ephemeral ports.
 TARGET_PORTS: Final = range(61_000, 65_536)
-# A *fact* is the key of an input that a Gateway's plan depends on: when the input changes, the Gateway is
-# planned again. A Gateway that got no port depends on this fact, which changes when a port is freed.
+# A dependency key. The planner records it for each Gateway that got no target port. When a port is freed, it
+# plans all Gateways with this key again.
 FREE_PORT_FACT: Final[Fact] = ("free target port",)
 
 
