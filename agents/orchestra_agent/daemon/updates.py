@@ -11,10 +11,10 @@ grace period. The `WorkerContext` has what all workers share, such as the node's
 (ConfigMaps and Secrets). In the `NodeNetwork`, `catalog` has the Services and EndpointSlices, `topology` the
 address ranges of the cluster and its nodes, `policies` the NetworkPolicies, and `pods.pool` the pod IPs.
 
-After the cluster's store was restored from a backup, the master's objects are out of date. For a grace
-period, `RestoreGracePeriod` then keeps the EndpointSlices that the node had before, and the unlisted pods
-that are their endpoints. It also defers the start of pods with PersistentVolumeClaims, which wait in its
-`deferred`. The method `UpdateHandler.restore` has nothing to do with backups.
+After the cluster's store was restored from a backup, the master's objects are out of date, and applying them
+at once would interrupt the Services. So all changes of EndpointSlices go through `RestoreGracePeriod`. For a
+while after a restore, it keeps the node's previous slices, and lets the unlisted pods that serve them run on.
+It also delays the start of pods with PersistentVolumeClaims, and holds those pods in its `deferred`.
 """
 
 import asyncio
@@ -86,7 +86,7 @@ class UpdateHandler:
         self.closed = False
 
     def restore(self, pods: dict[str, core.Pod], unknown_exit: UnknownExit) -> None:
-        """Takes the pods that an earlier agent stored on disk, and reserves their IP addresses.
+        """Takes the pods that the previous agent process saved on disk, and reserves their IP addresses.
 
         unknown_exit: the termination reason to record for their containers.
         """

@@ -74,7 +74,6 @@ class WorkerContext:
 
     # Replaced when the agent reloads its configuration.
     settings: AgentSettings
-    # The container runtime.
     runtime: Runtime
     # The node's name, address and allocatable resources.
     node: NodeFacts
@@ -95,7 +94,8 @@ class WorkerContext:
     # Called when a pod's allocated resources have changed, which may make room for another pod's resize.
     pod_resized: Callable[[], None] = lambda: None
     # Waits until the node holds its lease: the masters' promise not to start the node's pods elsewhere for
-    # some time. Pods that must never run twice wait for it before they start.
+    # some time. A pod with the annotation `orchestra.dev/at-most-one: "true"` waits for it before it starts,
+    # so that the pod and its replacement on another node never run at the same time.
     wait_for_lease: Callable[[], Awaitable[None]] = _do_nothing
     # Set while the node's IP address is assigned to one of the machine's network interfaces.
     address_assigned: asyncio.Event = field(default_factory=_already_set_event)
@@ -103,7 +103,8 @@ class WorkerContext:
     tokens: NodeTokens = field(default_factory=NodeTokens)
     # Connects pods to the pod network.
     network: PodLinks = field(default_factory=PodLinks)
-    # For pods that cannot reach cluster IPs: returns the loopback addresses at which a Service is proxied.
+    # Returns the loopback addresses at which the node proxies a Service. They are for pods that cannot reach
+    # cluster IPs, as on a node without a pod network.
     loopback_addresses: LoopbackLookup = no_loopback_addresses
     # For the same pods: writes the names of Services into the pod's /etc/hosts.
     write_service_names: Callable[[core.Pod], Awaitable[None]] = _do_nothing
@@ -129,7 +130,7 @@ class WorkerContext:
         """Why containers here run on the node's files instead of their images, or "" if they use images."""
         if self.settings.ignores_images:
             return "this node's agent runs with --images=ignore"
-        # Without Linux namespaces, a node runs only folders that were uploaded with `orchestra push`.
+        # Without Linux namespaces, a node cannot run ordinary container images.
         return "" if self.runtime.isolation == NAMESPACES else ONLY_PUSHED_FOLDERS_MESSAGE
 
     def record(self, pod: core.Pod, event_type: str, reason: str, message: str) -> None:

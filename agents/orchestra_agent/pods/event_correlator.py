@@ -61,8 +61,8 @@ class EventCorrelator:
         copy = core.Event()
         copy.CopyFrom(cached)
         if event.times > 1:
-            # This Event stands for several occurrences. The control plane keeps its own count for each Event,
-            # and adds `series.count` to it.
+            # `times` is how many occurrences the caller reports at once. The control plane adds
+            # `series.count` (or 1, if it is unset) to the count of the Event that it has stored.
             copy.series.count = min(event.times, _COUNT_MAX)
         return copy
 

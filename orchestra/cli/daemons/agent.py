@@ -69,9 +69,9 @@ def run_agent_command(session: Session) -> int:
     from orchestra_agent.main import run_agent
     from orchestra_agent.runtime.spawner.linux.process_tags import tag_as_relay
 
-    # A master trusts local processes of its own system user without credentials. That must not apply to the
-    # agent, which relays other users' connections. So this call lowers an unused resource limit of the
-    # process (RLIMIT_LOCKS), by which a master recognizes an agent.
+    # A master requires no credentials from local processes of its own Unix user. The agent relays other
+    # users' connections (as for port-forward), which must not get that access. So the agent sets its soft
+    # RLIMIT_LOCKS, which Linux ignores, to 0. A master requires credentials from a process with this mark.
     tag_as_relay(True)
     if os.geteuid():
         from orchestra_agent.network.rootless.setup import enter_namespaces
@@ -196,8 +196,8 @@ def _masters(options: Any, given_flags: set[str], join: JoinString | None) -> Se
     # The agent reports a damaged file when it starts.
     with contextlib.suppress(OSError, ValueError):
         state = IdentityFiles(_data_dir(options)).load_state()
-        # Prefer the saved addresses, unless the agent first joined at the default address of --master.
-        # `joined_by` is the id of the join token or, without one, the addresses with which the agent joined.
+        # `from_flag` is the default of --master here. `joined_by` equals it only if the agent joined at that
+        # address without a join token. Such an agent keeps using the default; others use the saved addresses.
         if state.masters and state.joined_by != ",".join(from_flag):
             return state.masters.split(",")
     return from_flag
@@ -369,6 +369,7 @@ FLAGS = (
         check=parse_join_string,
     ),
     Flag("token", "The same as --join."),
+    # Pods that share the node's network get a port from this range for each of their containerPorts.
     Flag(
         "port-range",
         "The host ports for the declared ports of pods on the node's network (FIRST-LAST).",

@@ -1,1 +1,1 @@
-"""The methods of `orchestra.client.Client`, grouped by subject. Most modules have one base class of it."""
+"""The methods of `orchestra.client.Client`, split by subject into mixins such as `pods.PodCalls`."""

@@ -49,10 +49,11 @@ class AgentSession:
         self.node = register.name
         # The id of the agent's process. A restarted agent has a new one.
         self.instance = register.instance
-        # Identifies the agent's data directory and the machine's boot, which a restarted agent keeps.
+        # An id that stays the same when the agent restarts, unless its data directory changes or the machine
+        # reboots.
         self.data_directory_id = data_directory_id(register)
-        # Whether the node's spawner, when the agent dies, tells the master by gRPC that the pods keep running
-        # (see `health/crash_detection.py`).
+        # Whether the spawner will call the master if the agent crashes, to confirm that the pods still run.
+        # If so, the master waits briefly for that call before it counts the node as lost.
         self.attended = register.attended
         # The next five flags say which features the agent supports; older releases lack some of them.
         # Commands to list, pull and remove images.
@@ -61,8 +62,8 @@ class AgentSession:
         self.follows_loads = register.follows_loads
         # Requests for the node's own log files.
         self.serves_node_logs = register.serves_node_logs
-        # NodeResources, which lists extended resources and the directories in which StorageClasses create
-        # volumes.
+        # The message NodeResources, which tells the agent its Node's extended resources, and the directories
+        # in which StorageClasses create volumes. Only agents that support it set `disk_free_bytes`.
         self.follows_resources = register.HasField("disk_free_bytes")
         # The longer heartbeat and ping intervals of large clusters.
         self.follows_pace = register.follows_pace
@@ -100,8 +101,9 @@ class AgentSession:
         # The masters' addresses, and the heartbeat and ping intervals, that the agent was last sent.
         self.masters: tuple[str, ...] = ()
         self.pace = SMALL_CLUSTER_PACE
-        # The id and the digest of the last Receipt that the agent was sent. A Receipt confirms that its pod
-        # reports are stored and its pods are current, so that a later leader need not exchange them again.
+        # The id and the digest of the last Receipt message to the agent. A Receipt confirms that the agent's
+        # pod reports are stored, and that it was sent the current version of each of its pods. A later leader
+        # that finds the same versions need not send those pods again.
         self.receipt = 0, b""
         # The last explanation that the agent was sent of why its node has no pod CIDRs.
         self.why_no_cidrs = ""

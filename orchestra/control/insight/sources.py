@@ -27,7 +27,7 @@ class MastersInfo:
     members: Callable[[], Sequence[api.ClusterMember]] = tuple
     # Returns the Unix time of the last scheduled backup, or 0 before the first. The field is None if no
     # backups are scheduled.
-    last_backup: Callable[[], Awaitable[int | None]] | None = None
+    last_backup: Callable[[], Awaitable[int]] | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -114,9 +114,9 @@ class RegistryServer:
     def _refuse_browsers(self, request: HttpRequest) -> None:
         """Refuses requests from web browsers.
 
-        Local programs of the master's user need no credentials, which includes that user's browser, and any
-        web page can make the browser send requests. A page whose own name resolves to this machine (DNS
-        rebinding) sends no Origin with a GET, but it sends that name as Host.
+        A program on this machine that runs as the master's Unix user needs no credentials. A browser can be
+        such a program, and any web page can make it send requests. A page whose own name resolves to this
+        machine (DNS rebinding) sends no Origin with a GET, but it sends that name as Host.
         """
         if is_from_browser(request):
             raise Forbidden("the registry takes no requests from web browsers")

@@ -35,8 +35,8 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
     settings = parts.live.value
 
     def lead(tasks: Supervisor, recorder: Recorder) -> None:
-        # Starts the store's tasks that only the leader runs. Through `server.backups`, scheduled backups read
-        # the images in the cluster's built-in registry, and the data of PersistentVolumes.
+        # Starts the store's leader-only tasks, such as scheduled backups. `server.backups` gives those access
+        # to the data outside the store: the built-in registry's images, and the files in PersistentVolumes.
         backend.lead(tasks, recorder, server.backups)
         # This task re-encrypts Secrets with the newest key after a rotation.
         tasks.start("encryption", parts.secrets.keep_encrypted)
@@ -79,9 +79,9 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
         authority=MasterAuthority(backend.gate.credential_cache),
         leader_tasks=lead,
         cluster=backend.cluster_id,
-        # The runner calls this at the start of each term of leadership. It returns True only in the first
-        # term after a graceful stop of all masters, and absent nodes then do not count as crashed. The lambda
-        # is needed because the master's start-up code sets `parts.consume_planned_stop` later.
+        # Returns True if all masters were stopped gracefully and none has led since. Nodes that have not
+        # reconnected then do not count as crashed. The runner calls it each time this master is elected. The
+        # lambda is needed because the master's start-up code sets `parts.consume_planned_stop` later.
         consume_planned_stop=lambda: parts.consume_planned_stop(),  # noqa: PLW0108
         maintenance=maintain,
         # While this master does not lead, it copies the leader's history of resource usage.

@@ -17,7 +17,7 @@ FieldSet: TypeAlias = dict[str, "FieldSet"]
 
 # The key which marks that a path is in the set itself, in addition to paths below it.
 SELF: Final = "."
-# A pattern is a set that selects paths by their prefix. In the pattern for `inside`, this matches any step.
+# A wildcard step that matches any step. It works only in the argument `pattern` of the function `inside`.
 ANY: Final = "*"
 DEPTH_MAX: Final = 100
 

@@ -22,9 +22,9 @@ def hidden_from(manager: str, keys: Iterable[str], obj: ApiObject) -> list[str]:
     present = [key for key in keys if key in metadata.annotations]
     if not present:
         return []
-    # The store keeps managed fields in a compressed form, called a pack. `pack_of` returns b"" if the object
-    # has ordinary ManagedFieldsEntry messages instead. Both are parsed into a dictionary from each entry's
-    # owner (its manager and operation) to the entry, whose `fields` is the FieldsV1 tree.
+    # The managed fields are either compressed into a "pack" of bytes, or are ordinary ManagedFieldsEntry
+    # messages, in which case `pack_of` returns b"". Either way, `entries` maps each owner (a manager and an
+    # operation) to its entry, whose `fields` is the FieldsV1 tree.
     pack = pack_of(metadata)
     try:
         entries = unpacked(pack) if pack else from_messages(metadata.managedFields)

@@ -13,8 +13,8 @@ sends a PersistentVolume object to the agents of its holders, and of the nodes w
 
 In the submodules, `matching` binds claims to volumes. `copies` describes a volume's snapshots and its replica
 (a periodic copy on another node), and `failover_readiness` says whether that replica is up to date. `backups`
-selects the volumes of a cluster backup. `versions` shows, after the cluster is restored from a backup,
-whether a node has saved a newer PersistentVolume object than the restored one.
+selects the volumes of a cluster backup. `versions` counts the changes of each PersistentVolume object, so
+that after a restore from a backup the master can tell whether a node has a newer copy of that object.
 """
 
 from collections.abc import Mapping
@@ -57,8 +57,8 @@ SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
 
 # The constants from here to ERASED_ON are annotations of a volume.
 PROVISIONED_BY: Final = "pv.kubernetes.io/provisioned-by"
-# The size with which the volume's node has set up the volume. Pods wait until this is set, and from then on
-# no agent creates the folder again.
+# The volume's size, such as "1Gi", which is set once its node reports that it has created the folder. Pods
+# wait for this annotation, and from then on no agent creates the folder again.
 PROVIDED: Final = "orchestra.dev/provided"
 # This is `enforced` if the node's file system limits the volume to that size, and otherwise `none`.
 QUOTA: Final = "orchestra.dev/quota"

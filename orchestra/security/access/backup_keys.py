@@ -5,9 +5,9 @@ sign tokens and encrypt Secrets. The backup itself holds the Trust record, which
 the keyring's version. An open cluster, which enforces no access control, has neither.
 
 A key file is a `MasterKeys` message. A master's own key file is in its data directory under the name NAME
-("master.keys"), and also has that master's private key and a copy of the Trust record. `export_keyring`
-copies a keyring and adds the list of CAs from a Trust record. `trust.encrypted` names the resources that are
-encrypted besides Secrets.
+("master.keys"), and also has that master's private key and a copy of the Trust record. A backup's key file
+has no Trust record, so `export_keyring` returns a keyring with the record's list of CAs copied into it.
+`trust.encrypted` names the resources that are encrypted besides Secrets.
 
 The `orchestra snapshot` commands call this module, and so do masters when they test a backup by restoring it.
 All functions do blocking I/O.
@@ -60,7 +60,7 @@ def prefixes_needing_keyring(trust: pb.Trust) -> tuple[bytes, ...]:
 
 def keys_without_keyring() -> pb.MasterKeys:
     """Returns the keys of a master that is restored without a key file. It creates a new CA at its start."""
-    # A cluster goes through stages from open to SECURE, in which every caller needs credentials.
+    # The stage SECURE means that access control is fully enforced: every caller needs credentials.
     return pb.MasterKeys(private_key=new_key(), trust=pb.Trust(stage=pb.SECURE))
 
 

@@ -87,5 +87,5 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
     with (folder / METADATA_FILE).open("w") as file:
         # `tree.finish` sets the directories' modes and times. It returns two lists for the metadata: the
         # directories that have no entry of their own in the archive, and those that contain whiteouts.
-        # Release 0.4.0 requires the key `is_opaque`, and may find this layer after a downgrade.
+        # `is_opaque` is written only so that an agent that is downgraded to 0.4.0 can still read this file.
         json.dump({"size_bytes": size_bytes, "is_opaque": False, **tree.finish()}, file)

@@ -3,8 +3,10 @@
 `announcer.py` starts a *speaker*, as MetalLB calls it, on each link that has such addresses. The speaker
 drives the election (`election.py`) in which the agents choose one *holder* for each address. They do so by
 sending *advertisements* to each other, while an *announcement* is a gratuitous ARP or NDP message to the
-link's other machines. A *sibling* is another agent on this machine. `Blocks` is a set of addresses, as a
-bitmap for each prefix (an address without its last byte). `add` sets bits in the bitmap of one prefix.
+link's other machines. A *sibling* is another agent on this machine.
+
+`Blocks` is a set of addresses, stored as a dict from a prefix (an address without its last byte) to a bitmap.
+Bit N stands for the address with that prefix and the last byte N. `add` sets bits in one prefix's bitmap.
 
 `Election` is a state machine without I/O. `elapse` advances its clock, `wait_ms` is the time until its `step`
 has something to do, and `step` returns what to announce and to advertise.
@@ -185,8 +187,9 @@ class Speaker:
         output = self._election.step()
         for prefix, bits in output.announce.items():
             add(self._unannounced, prefix, bits)
-        # Announce before advertising. Another agent may hold the same address and have precedence. If it
-        # reacts to the advertisement, its announcement then comes last, and stays in the neighbours' caches.
+        # Announce before advertising, in case another agent also holds the address and wins the conflict.
+        # That agent announces in response to our advertisement, so its MAC address replaces ours in the ARP
+        # and NDP caches of the other machines.
         if self._unannounced:
             self._announce_some()
         if output.advertisement is not None:

@@ -64,12 +64,13 @@ class AnyController(Protocol):
 class Controller(Generic[K]):
     """Runs `workers` tasks on the queue of a `Reconciler`.
 
-    With several workers, a new worker starts whenever one waits for an admission webhook, and the waiting one
-    exits after its current key. A single worker is never replaced like this, so its reconciles never overlap.
+    A slow admission webhook must not block all workers. So a worker whose write waits for one is replaced by
+    a new task, and exits after its current key. This is not done if `workers` is 1, so that the reconciles of
+    such a controller never overlap.
 
     If `run` crashes, the manager calls it again. The queue survives that, and each `run` reconciles every key
-    of `all_keys()`. `cooldown_ns` returns the minimum cooldown for a key, which applies unless the key is
-    requeued at once.
+    of `all_keys()`. `cooldown_ns` returns the minimum cooldown after a successful reconcile. That minimum is
+    ignored if the reconcile's result has `requeue_after_ns=0`.
     """
 
     def __init__(

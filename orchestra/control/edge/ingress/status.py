@@ -4,10 +4,10 @@ Orchestra serves Ingresses with HTTP proxies on the nodes. `routing.py` converts
 them, and passes this `Translation` to the reconciler, which `controllers.py` runs. A `Problem` is the reason
 and the message of a warning Event.
 
-The addresses are the same for all Ingresses. They follow from the nodes whose proxies serve the two "fronts",
-that is, the listening ports for HTTP and HTTPS. A `FrontStatus` has the ready `nodes` that serve one front,
-and `is_known` once all ready nodes have reported. When the addresses change, a rate-limited sweep updates all
-Ingresses.
+All Ingresses get the same addresses, which depend on the nodes that serve HTTP and HTTPS. Each of these two
+listeners of the proxies is called a "front". `FrontStatus.nodes` lists the ready nodes that serve one front,
+and `FrontStatus.is_known` is true once all ready nodes have reported. When the addresses change, a
+rate-limited sweep updates all Ingresses.
 
 `Edge` is the state that the Ingress and Gateway controllers share, such as the route table and the proxies'
 reports. A "source" names an object with routes in that table, as KIND/NAMESPACE/NAME. SERVICE_KEY is the
@@ -379,9 +379,9 @@ def _path_of(match: bytes) -> str:
 def _conflict_problems(conflicts: list[RouteConflict]) -> Iterator[Problem]:
     """Yields a problem for each conflict that an Ingress has lost.
 
-    A conflict's `winner` is the older source that is served instead, or "" if the host would exceed its
-    limits. Its `match` is the encoded rule that is not served, or None if a certificate or all rules for the
-    host are not served. A rule that loses on both fronts yields the same problem twice.
+    A conflict's `winner` is the older source that is served instead, or "" if the host would have too many or
+    too large rules. If there is a winner, `match` is the encoded rule that has lost, or None if a certificate
+    has lost. A rule that loses on both fronts yields the same problem twice.
     """
     for conflict in conflicts:
         host = conflict.host.name or "all hosts"
@@ -396,7 +396,7 @@ def _conflict_problems(conflicts: list[RouteConflict]) -> Iterator[Problem]:
         else:
             path = _path_of(conflict.match)
             if path == ACME_CHALLENGE_PATH and conflict.host.front != HTTPS_FRONT:
-                # The translation adds that path, at which certificate authorities verify a host, to each
-                # redirect to HTTPS. So no user has written it.
+                # Orchestra adds a rule for this path by itself, to exempt ACME challenges from a redirect to
+                # HTTPS. A warning would name a rule that the user has not written.
                 continue
             yield Problem("Conflict", f"The path {path} of {host} belongs to the older {kind} {name}")

@@ -2,8 +2,8 @@
 
 `orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
 name. The field name "" describes the message itself. The agent is Orchestra's counterpart of the kubelet.
-Unlike in Kubernetes, a container may have no image. Also, on some nodes all pods share the node's network, so
-the node assigns each declared port of a container a port to listen on, which may differ from containerPort.
+Unlike in Kubernetes, a container may have no image. Also, on some nodes all pods share the node's network.
+There, a container listens on a free port that the node picks for it, which may differ from its containerPort.
 """
 
 from collections.abc import Mapping

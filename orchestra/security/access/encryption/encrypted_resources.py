@@ -1,7 +1,7 @@
 """Decides which resources are encrypted at rest: Secrets, and those added by `orchestra cluster encrypt`.
 
 The added resources are listed in the Trust record, which is the cluster's stored security configuration. A
-resource is named as PLURAL.GROUP, such as `deployments.apps`, and that is also a kind's `resource`.
+resource is named as PLURAL.GROUP, such as `deployments.apps`. `kind.resource` is a name of this form.
 
 Objects are kept in an etcd-like key-value store, where all keys of a kind begin with its `prefix`. This
 module computes the prefixes under which `encrypted_store.py` encrypts the values, and does no I/O itself.
@@ -53,6 +53,7 @@ def add_resources(trust: pb.Trust, resources: Iterable[str]) -> None:
 def _validate(resource: str) -> None:
     plural, _, group = resource.partition(".")
     if resource == PERSISTENT_VOLUME.resource:
+        # The check of a backup's contents decodes its PersistentVolume objects without decrypting them.
         raise BadRequest(f"{resource} cannot be encrypted: backups read them without the keys")
     if plural == "*" and any(kind.group == group for kind in KINDS):
         raise BadRequest(f'"{resource}" stands for built-in resources: name each of them')

@@ -46,8 +46,8 @@ class Filter(Generic[ObjectT_co]):
     namespace: str = ""
     labels: Selector | None = None
     fields: FieldSelector | None = None
-    # A further filter on the objects that the selectors match, for the selectableFields of custom objects.
-    # Only lists apply it.
+    # Takes the objects that `labels` and `fields` match, and returns those that also match a selector on a
+    # custom resource's selectableFields. This module never calls it; `lister.py` does.
     refine: Callable[[Sequence[KeyValue]], Awaitable[Sequence[KeyValue]]] | None = None
     # Whether the key range alone selects the objects: no selector needs them decoded.
     everything: bool = field(init=False, compare=False)
@@ -124,8 +124,8 @@ class Filter(Generic[ObjectT_co]):
 
     @property
     def _reads_only_metadata(self) -> bool:
-        # These are the paths of the protobuf fields that the selector reads, or None if a value that it
-        # selects is not in the stored bytes. `kind.message` is the kind's protobuf class.
+        # `stored_fields` returns the paths that the selector reads in the kind's protobuf class, such as
+        # ("metadata", "name"). It returns None if the selector needs a value that is not in the stored bytes.
         paths = [] if self.fields is None else self.fields.stored_fields(self.kind.message)
         return paths is not None and all(path[0] == "metadata" for path in paths)
 
@@ -187,7 +187,7 @@ class BulkFilter:
         taken: list[KeyValue] = []
         for number, step in enumerate(_steps(kvs)):
             if number:
-                # Yields if long API responses have used up their time in this iteration of the event loop.
+                # All long API responses share a time budget per event loop iteration. Yield if it is spent.
                 await yield_if_due(for_response=True)
             taken += self.selected(step)
             if 0 < limit <= len(taken):

@@ -100,14 +100,15 @@ class ProbeSockets:
     def send(
         self, path: PeerPath, probe: PathProbe, size: int = 0, *, in_reply_to: ProbeKind | None = None
     ) -> None:
-        """Sends a probe as its kind requires. A reply travels in the same way as the kind `in_reply_to`.
+        """Sends a probe or a reply to the other node. `path` leads to one of that node's pod CIDRs.
 
-        `path` leads to one pod CIDR of the other node. Outside the tunnel, the IP packet is padded to `size`.
-        `probe` is the payload, which has the same type for a probe and for its reply.
+        `probe.kind` selects the addresses, and whether the tunnel is used. For a reply, `in_reply_to` does so
+        instead: it is the kind of the probe being answered. Outside the tunnel, the IP packet is padded to
+        `size` bytes.
         """
         kind = probe.kind if in_reply_to is None else in_reply_to
-        # A rootless agent sends from inside a network namespace, where it must use the source address
-        # `tunnel_source`. slirp4netns translates that to the machine's address.
+        # `tunnel_source` is set only for a rootless agent. It is the address of the tap device in its network
+        # namespace, which slirp4netns translates to the machine's address.
         node_address = netns.pod_network.tunnel_source or self._layout.address
         source = self._gateways[path.pod_cidr.version]
         destination = gateway_of(path.pod_cidr)

@@ -57,7 +57,7 @@ class Stdio:
         close_all(self.outer)
 
     def split(self) -> tuple[int, list[int]]:
-        """Returns distinct descriptors: one that writes to the process (or -1), and those that read."""
+        """Returns the outer ends as (stdin or -1, the outputs). A terminal's stdin is a dup of its master."""
         if len(self.outer) == 1:
             return os.dup(self.outer[0]), self.outer
         return (self.outer[0] if self.inner[0] >= 0 else -1), self.outer[-2:]
@@ -127,8 +127,8 @@ def for_command(config: ProcessConfig, streams: StreamSettings | None, root: str
     if streams["tty"]:
         config["env"] = {"TERM": "xterm", **config["env"]}
         if config["security"] and config["security"]["of_image"]:
-            # The container runs an image, and not the node's own programs. Like containerd, override the
-            # container's own TERM, which is often "dumb".
+            # `of_image` means that the container runs an image, not the node's own programs. Like containerd,
+            # override the container's own TERM, which is often "dumb".
             config["env"]["TERM"] = "xterm"
         return _terminal(streams["rows"], streams["columns"], root)
     return _pipes(stdin=streams["stdin"], large=True)
@@ -137,8 +137,8 @@ def for_command(config: ProcessConfig, streams: StreamSettings | None, root: str
 def for_container(config: ProcessConfig, *, own_terminal: bool) -> Stdio:
     """Creates the standard streams of a container, as its manifest says (tty, stdin). Raises: OSError.
 
-    With `own_terminal`, a terminal must come from the container's own /dev/pts, which does not exist yet. The
-    streams are then a socket until the child calls `use_own_terminal`.
+    With `own_terminal`, a terminal must come from the container's own /dev/pts, which does not exist yet. So
+    a socket pair is returned instead, through which the forked child sends the terminal (`use_own_terminal`).
     """
     if not config["tty"]:
         return _pipes(stdin=config["stdin"])

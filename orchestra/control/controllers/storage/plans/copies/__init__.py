@@ -1,7 +1,7 @@
 """Pure functions that plan the copying of volumes between nodes (docs/volume-copies.md).
 
 They cover moving a volume to another node, taking and restoring snapshots, keeping a replica (a periodic copy
-on a second node), and failing over to that replica. A step is what the controller in `storage.volume_copies`
-should do next for one volume. `model` defines the input, the steps and the terms. `planner` asks the other
-modules for a step, in order of priority.
+on a second node), and failing over to that replica. The controller in `storage.volume_copies` calls the
+module `planner`, which asks the other modules, in order of priority, what to do next for one volume. Start
+reading at `model`, which defines the functions' input and output types, and has a glossary.
 """
