@@ -50,15 +50,16 @@ class NodeReporter:
     def connected(self) -> bool:
         """Whether a master is connected.
 
-        Only then does a deleted pod wait for the master to confirm that no node sends it traffic any more.
+        Before a worker stops a deleted pod, it waits for the master to confirm that no node routes traffic to
+        the pod any more. It skips that wait if this is False.
         """
         return self._parts.session.connected and not self.is_stopping
 
     def report(self, report: wire.PodReport) -> None:
         """Sends and stores a pod's new status."""
         parts = self._parts
-        # When the node's IP address changes, this handler restarts the containers that use the old address,
-        # and waits for each restart. This call makes it check whether that wait is over.
+        # After a change of the node's IP address, `address_change` restarts containers and waits for them to
+        # become ready. This call wakes it up to look at their statuses again.
         parts.address_change.pod_changed()
         if not self.is_stopping:
             parts.session.outbox.report(report)

@@ -41,10 +41,7 @@ CLEAN_UP_SECONDS: Final = 5.0
 
 @contextmanager
 def as_unknown_errors() -> Iterator[None]:
-    """Re-raises the store's refusals with the gRPC code UNKNOWN.
-
-    etcd does the same, because its Lock and Election services reach the store through a client.
-    """
+    """Re-raises the store's refusals with the gRPC code UNKNOWN, as etcd's Lock and Election services do."""
     try:
         yield
     except CommandRefused as error:

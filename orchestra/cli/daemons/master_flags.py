@@ -143,7 +143,8 @@ FLAGS = (
     *security_flags.FLAGS,
     # How long a node whose agent is lost keeps its pods before they are replaced.
     NODE_EVICTION_GRACE,
-    # How long a node may have no contact with a master before it stops the pods that must not run twice.
+    # How long a node may have no contact with a master before it stops its pods that have the annotation
+    # `orchestra.dev/at-most-one: "true"`. Only after that are those pods replaced on other nodes.
     NODE_LEASE,
     Flag("with-parent", "Stop when standard input is closed.", type="bool"),
 )

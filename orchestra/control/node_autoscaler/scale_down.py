@@ -113,8 +113,8 @@ class ScaleDownPlanner:
         """Checks whether a ready, uncordoned node is unneeded, and starts its drain if it is overdue."""
         name = name_of(node)
         shape = self._shapes[shape_name(node)]
-        # `needed` has the nodes on which this plan has placed pods. `kept` has the nodes that must stay for
-        # another reason than their load.
+        # `needed` has the nodes to which the model has assigned pending or moved pods. `kept` has the nodes
+        # whose removal the plan already forbids, each with the reason.
         if (
             name in self._model.needed
             or name in self._plan.kept
@@ -196,8 +196,8 @@ class ScaleDownPlanner:
         targets = set()
         for pod in pods:
             target = model.choose(pod)
-            # A pod that still fits the cordoned node tolerates the cordon, and could be scheduled there
-            # again.
+            # `rejection_reason` is "" if the pod tolerates the cordon and still fits its old node. Evicting
+            # it would be useless, since the scheduler could put it back there.
             if target is None or not model.rejection_reason(pod, name):
                 for each in pods:
                     model.place(each, name)
@@ -293,8 +293,9 @@ class ScaleDownPlanner:
     def _volumes(self) -> tuple[dict[str, str], Sequence[storage.PersistentVolume]]:
         """The volumes that may prevent a node's removal, in two parts.
 
-        The first has, by node, the name of one volume that Orchestra has provisioned or copied there. The
-        second has the other volumes with a node affinity; of those with the same affinity, one is enough.
+        The first maps a node's name to the name of one volume that Orchestra itself stores on that node's
+        disk. The second lists the remaining volumes that have a node affinity. Volumes with the same affinity
+        and the same `_is_local` depend on the same nodes, so only one of them is listed.
         """
         volume_by_node = {}
         by_affinity = {}

@@ -31,8 +31,8 @@ _CONSEQUENCES: Final = {
         "Images are ignored except for pushed folders, volumes are not mounted, and pods see all files of "
         "this user"
     ),
-    # POD_NETWORK is True if pods get addresses of their own. Without that, they share the node's ports, and
-    # $PORT tells a container which port of the node stands for its first containerPort.
+    # POD_NETWORK is True if pods get addresses of their own. Otherwise they share the node's network, and the
+    # environment variable PORT tells a container on which port to listen for its first containerPort.
     POD_NETWORK: "Cluster IPs and DNS do not work, and a program has to listen on $PORT or on a free port",
     "LimitsEnforced": "",
 }
@@ -81,14 +81,14 @@ def _is_pending(node: core.Node, condition: core.NodeCondition, data_dir: Path |
     """
     message_text = condition.message
     if condition.type == POD_NETWORK and USER_LABEL in node.metadata.labels and NO_RANGE not in message_text:
-        # This message says that images which Orchestra 0.4.0 has unpacked prevent the use of subordinate ids.
-        # It is outdated if those images are gone. They are recognized by having no recorded uid and gid maps.
+        # A node cannot use subordinate ids while it has images that Orchestra 0.4.0 unpacked without them. A
+        # message that says so is outdated once those images (the ones "without id maps") have been deleted.
         if data_dir is not None and f"images {rootless.PREDATE_IDS_MESSAGE}" in message_text:
             from orchestra_agent.images.layout import ImageStoreLayout
 
             return not ImageStoreLayout(data_dir / node.metadata.name / "images").has_images_without_id_maps
-        # The message is also outdated if it ends with NOT_ROOT, which only Orchestra 0.4.0 reported, or if it
-        # names a problem of the machine that has been fixed since.
+        # The message is also outdated if it names a problem of the machine that has been fixed since, or if
+        # it ends with NOT_ROOT ("the agent does not run as root"), which is typical of Orchestra 0.4.0.
         return message_text.endswith(NOT_ROOT) or rootless.is_problem_fixed(message_text)
     return NO_RANGE in message_text
 

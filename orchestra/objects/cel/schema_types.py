@@ -280,7 +280,10 @@ class _JsonMap(MapView):
 
 
 class _JsonObject(MapView):
-    """A view of a JSON object with declared properties. To `get`, a null or untyped property is missing."""
+    """A view of a JSON object with declared properties.
+
+    `get` returns the default for a property whose value is null, or for which the schema declares no type.
+    """
 
     __slots__ = ("_type", "json")
 

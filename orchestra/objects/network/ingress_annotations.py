@@ -77,8 +77,8 @@ class IngressSettings:
     from_to_www: bool = False
     upstream_host: str = ""
     forwarded_prefix: str = ""
-    # A canary Ingress asks for a share of another Ingress's requests. Orchestra does not support that and
-    # refuses it. With this set, it gets no routes at all, so that it does not take over the other's paths.
+    # A canary Ingress asks for a share of a main Ingress's requests, which Orchestra does not support. Other
+    # refused Ingresses answer with 503, but a canary gets no routes, so that the main Ingress keeps working.
     is_canary: bool = False
     # Messages for the user, each a sentence without a full stop. With any refusal, the Ingress is not served.
     refusals: list[str] = field(default_factory=list)
@@ -98,8 +98,8 @@ def parse_ingress_settings(annotations: Mapping[str, str]) -> IngressSettings:
             continue
         value = annotations[key].strip()
         is_nginx = domain in (_NGINX_PREFIX, _LEGACY_PREFIX)
-        # Only the controller of NGINX Inc. (nginx.org) has annotations that end in "snippets". Some charts
-        # set one with the prefix of ingress-nginx, where it has no effect and so is no reason for a refusal.
+        # Names such as "server-snippets" (plural) can restrict access only with the prefix nginx.org.
+        # ingress-nginx ignores them, so a chart that sets one with another prefix is not refused.
         if _ACCESS_CONTROL_NAMES.search(name) or (domain == "nginx.org" and name.endswith("snippets")):
             if _restricts_access(name, value):
                 unenforceable.append(key)

@@ -191,7 +191,7 @@ class PolicyEvaluator:
         """Returns the verdict on a connection. Replies are always allowed if the connection is."""
         source = connection.source
         destination = connection.destination
-        # DNS_NAMES is keyed by the protocols of DNS, which are UDP and TCP.
+        # The keys of DNS_NAMES are "UDP" and "TCP".
         is_dns = connection.port == DNS_PORT and connection.protocol in DNS_NAMES
         # The DNS server counts as a pod only as the destination of DNS queries, and the proxy only as a
         # source. Otherwise both are just their node.

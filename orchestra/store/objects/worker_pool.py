@@ -44,10 +44,7 @@ class _Pool:
 
 
 class _Worker:
-    """One task of a pool.
-
-    It leaves no reference cycle behind, because the process rarely runs a full garbage collection.
-    """
+    """One task of a pool."""
 
     __slots__ = ("_active_task", "_pool")
 
@@ -63,6 +60,8 @@ class _Worker:
             while self._active_task is not None:
                 await self._pool.step()
         finally:
+            # This breaks the reference cycle between the worker and its task, which only a full garbage
+            # collection might free. Those are rare in this process.
             self._active_task = None
         # The loop above ends normally only if this worker was replaced.
         self._pool.replaced -= 1

@@ -110,8 +110,8 @@ def _look_up(parent_entry: _LayerEntry, name: str) -> _LayerEntry | None:
     try:
         mode = os.lstat(root + path).st_mode
         if stat.S_ISLNK(mode):
-            # `directories` could name paths that need no check for links, and `count_work` could limit the
-            # effort by raising an error. LayerRejected means that the links cannot be resolved.
+            # The last two arguments turn off a cache of known directories and a limit on the work. The call
+            # raises LayerRejected if the links cannot be resolved.
             resolved = resolve_links(
                 os.fsencode(root), os.fsencode(path), directories=(), count_work=lambda: None
             )

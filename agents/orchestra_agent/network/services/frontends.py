@@ -55,10 +55,11 @@ class NatFrontend(NamedTuple):
 class Rank(IntEnum):
     """The reason for which a frontend exists. If several want the same frontend, the lowest rank wins."""
 
-    # A master's own address and port. It is not translated, and pods may reach it even on loopback.
+    # A master's own address and port. It gets no NAT, and is exempt from the firewall rule that drops pods'
+    # packets to loopback addresses.
     MASTER = 0
-    # Other frontends that must not be translated: the cluster IP of a Service that another proxy serves, and
-    # a loopback address and port on which a program of the machine listens, if a hostPort has the same port.
+    # Other frontends that get no NAT. One is the cluster IP of a Service that another proxy serves. Another
+    # is, say, a local database on 127.0.0.1:5432, whose clients would otherwise go to a pod's hostPort 5432.
     EXEMPT = 1
     # The node's own DNS server.
     DNS = 2
@@ -119,9 +120,9 @@ def frontends_of(
         chosen = endpoints_of(
             port, family_slices, layout.node, zone=layout.zone, local_only=local_only, offline=offline
         )
-        # After scaling from zero, the pod may run on another node than the one that holds the connection, so
-        # the traffic policy Local is relaxed. That is not needed for an address from Orchestra's own pool of
-        # LoadBalancer addresses: the agents announce it with ARP or NDP, and it moves to the pod's node.
+        # A connection to a Service without pods waits on this node, but the pod may start on another, so the
+        # traffic policy Local is ignored. The exception is an address from Orchestra's own LoadBalancer pool:
+        # the pod's node takes it over by ARP or NDP, and then receives the client's packets itself.
         is_announced = rank is Rank.LOAD_BALANCER and not spec.loadBalancerClass and layout.in_pool(ip)
         if scales_to_zero and local_only and not chosen and not is_announced:
             return target(rank, ip, port, local_only=False)
@@ -160,8 +161,8 @@ def _master_frontends(targets: Iterable[NatTarget]) -> dict[NatFrontend, NatTarg
     frontends = {}
     for target in targets:
         for master in target.endpoints:
-            # A master that listens on 127.0.0.1 also listens on LOCAL_API_HOST, and is listed with that. It
-            # is another loopback address, which pods route to their node.
+            # In a pod, 127.0.0.1 is the pod itself. So a master on 127.0.0.1 also listens on LOCAL_API_HOST
+            # (127.77.255.1), which pods route to their node, and publishes that address as its endpoint.
             hosts = (master.host, "127.0.0.1") if master.host == LOCAL_API_HOST else (master.host,)
             for host in hosts:
                 frontend = NatFrontend(ip_address(host), PROTOCOL_NUMBERS["TCP"], master.port)
@@ -200,9 +201,9 @@ def kernel_serves_node_ports(
 ) -> bool:
     """Returns whether the kernel can serve a Service's node ports. If not, the userspace proxy does.
 
-    The kernel does not translate between IP families, and does not resolve names. It routes packets with
-    loopback addresses only to and from pods, and only in IPv4. The endpoints of a Service with a selector
-    are pods, whereas those of any other Service have to be checked.
+    The kernel does not translate between IP families, and does not resolve names. It cannot forward to an
+    endpoint on loopback. If the node's own address is on loopback, it can forward only to pods, and only in
+    IPv4. A Service with a selector has pods as endpoints; the endpoints of any other have to be checked.
     """
     node_ip = layout.address
     families = service.spec.ipFamilies

@@ -67,7 +67,10 @@ def events_for_change(
 
 
 class CertificateStatusReconciler:
-    """Reconciles Ingresses and Gateways. The annotation keeps a new leader from repeating Events."""
+    """Reconciles Ingresses and Gateways.
+
+    A new leader reads from STATUS_ANNOTATION what has already been reported, and so repeats no Events.
+    """
 
     def __init__(
         self,

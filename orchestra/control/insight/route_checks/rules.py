@@ -1,9 +1,9 @@
 """Converts the rules of Ingresses, HTTPRoutes and GRPCRoutes into one form, and matches them against a URL.
 
-This is part of the diagnosis of why a site is down: `entry_points.py` lists the rules, and
-`why/route_chain.py` finds those for the URL in the command `orchestra why URL`. The rules are read from the
-objects, and not from the table of routes that the ingress proxies serve, because the diagnosis also has to
-find the rules that are not served.
+This helps to diagnose why requests to a URL fail. `entry_points.py` lists the rules, and for the command
+`orchestra why URL`, `why/route_chain.py` finds those that match. The rules are read from the objects, and not
+from the table of routes that the ingress proxies serve, because the diagnosis also has to find the rules that
+are not served.
 """
 
 from collections.abc import Iterator

@@ -3,6 +3,5 @@
 The package does no I/O. Start with `cycle`, which chooses a node by running the plugins. It uses
 `resource_fit` to find nodes with enough free resources, and `score_search` to find the best of them. `queue`
 orders the pending pods, and `unschedulable` decides when to retry pods that fit no node. `preemption` and
-`rebalancing` choose pods to evict. `fit_check` checks whether a set of pods would fit on a given node. That
-is needed before a node-local volume is moved there, because its pods have to move with it.
+`rebalancing` choose pods to evict. `fit_check` checks whether a set of pods would fit on a given node.
 """

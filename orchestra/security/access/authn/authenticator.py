@@ -51,6 +51,8 @@ _NOT_THE_OWNER: Final = (
     "only root and the master's own user, outside of pods, may call without credentials: "
     f"{_HOW_TO_GET_CREDENTIALS}"
 )
+# A master that is not root cannot see which of root's processes owns a TCP connection. So it refuses root if
+# any pod or node agent on the machine runs as root too.
 _NOT_ROOT_HINT: Final = " (this master is not root, so it cannot tell root from root's pods and agents)"
 
 

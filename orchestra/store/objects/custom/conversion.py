@@ -100,8 +100,8 @@ class Converter:
             body = await run_in_thread_if_long(
                 sum(obj.ByteSize() for obj in objects) > OFFLOAD_THRESHOLD_BYTES, review.request
             )
-            # `AUTHOR` describes who makes the current write. If that is a controller's worker task, `waiting`
-            # lets the controller start another worker while this one waits for the webhook.
+            # `AUTHOR` holds the writer on whose behalf this task runs. If that is a controller, entering
+            # `waiting()` lets it start another worker task, so that a slow webhook does not block it.
             with AUTHOR.get().waiting():
                 response_body = await self._remote.post(
                     webhook.clientConfig, body, seconds=WEBHOOK_SECONDS, limit=2 * len(body) + _GROWTH_BYTES
@@ -140,7 +140,8 @@ def _needs_thread(pairs: "Sequence[tuple[CustomVersion, custom.CustomObject]]") 
 def _prune_and_default(
     pairs: "Sequence[tuple[CustomVersion, custom.CustomObject]]",
 ) -> "list[custom.CustomObject]":
-    """Prunes and defaults each object by its version's `read`. `adopt` only relabels it with that version."""
+    """Prunes and defaults each object by the schema of the version that it is paired with."""
+    # `read` does that work. `adopt` sets an object's apiVersion and kind, without converting its content.
     return [
         stored_version.read(
             obj if obj.apiVersion == stored_version.api_version else stored_version.adopt(copy_of(obj))
@@ -156,9 +157,9 @@ def _stored_version(obj: "custom.CustomObject", form: CustomVersion) -> CustomVe
     """
     definition = form.definition
     stored_version: CustomVersion | None = definition.versions.get(obj.apiVersion)
-    # If a deleted object's last state has been compacted, its watch event has an object with only the name
-    # and the namespace. That is no error. Its apiVersion need not be a version of the CRD: it comes from
-    # `form.stored`, the `Kind` that describes how the store keeps the CRD's objects.
+    # `form.stored.api_version` is accepted even if the CRD lacks it, because it is the apiVersion of
+    # placeholder objects, which have only a name and a namespace. A watch sends a placeholder in a DELETED
+    # event if compaction of the store's history has discarded the real object.
     if stored_version is None and definition.webhook and obj.apiVersion != form.stored.api_version:
         raise InternalError(
             f"request to convert CR from an invalid group/version: {obj.apiVersion}. {form.resource} "

@@ -7,8 +7,10 @@ A request has the new object `obj`, the stored object `old`, and `removes`, whic
 the object from the store. A write is "strict" if its caller sets `write_options.strict`, as the REST API
 always does. It is validated exactly as in Kubernetes, with the additional rules of the module `strict`. Other
 writes, such as those through Orchestra's own gRPC API, get only a warning for some mistakes that earlier
-releases accepted. Managed fields are stored in a compressed form, a "pack". The request has the new pack in
-`packed_managed_fields` before `prepare` runs, which puts it into the object.
+releases accepted.
+
+An object's metadata.managedFields are stored as compressed bytes, called a "pack". The request brings the new
+pack in `packed_managed_fields`, and `prepare` stores it in `obj` with `recording.attach_pack`.
 
 Source: the generic registry of Kubernetes' API server (k8s.io/apiserver/pkg/registry).
 """
@@ -95,8 +97,8 @@ class WriteRequest(Request[ObjectT_co]):
 
     def _view_violations(self) -> list[Violation]:
         """Returns the violations that apply only in the request's API version, such as events.k8s.io/v1."""
-        # `version` is the API group and version of the request, or None if that is the stored version.
-        # `version.view` converts objects between the two, and has the extra validation rules.
+        # `write_options.view` is the request's API version, or None if the kind is stored in that version.
+        # Its own attribute `view` is a converter to the stored version, which also has the extra rules.
         version = self.write_options.view
         return [] if version is None or version.view is None else version.view.violations(self.obj, self.old)
 

@@ -28,8 +28,8 @@ def usage_of(processes: Iterable[SpawnedProcess], cgroups: Cgroups) -> dict[str,
         for pod in {process.pod for process in running}:
             by_group[pod] = list(cgroups.usage(pod))
         return by_group
-    # Without cgroups, each container has a number, its `tag`. Its processes inherit a shortened form of that
-    # number, their "mark", in the otherwise unused resource limit RLIMIT_LOCKS, and are recognized by it.
+    # Without cgroups, a container's processes are recognized by a number (the "mark") that they inherit in
+    # the otherwise unused resource limit RLIMIT_LOCKS. It is derived from `tag`, the container's own number.
     containers = {process_tags.mark_of(process.tag): process.id for process in running}
     usage: dict[str, Usage] = {name: [0, 0, 0] for name in containers.values()}
     # The pause process, PID 1 of a container's PID namespace, does not count as the container's.
