@@ -21,8 +21,8 @@ _CONTAINERS: Final = (dict, list, tuple)
 
 def loads(text: str | bytes, **options: Any) -> Any:
     """Does what `json.loads` does."""
-    # The context variable YIELD_HOOK is set only in worker threads, so it tells where this code runs. On the
-    # event loop nothing else can run meanwhile, so the C code is best because it is fastest.
+    # YIELD_HOOK is None on the event loop's thread, and set in worker threads. Parsing on the loop's thread
+    # blocks the loop either way, so there the faster C code is used.
     if len(text) <= VALUES_PER_C_CALL_MAX or YIELD_HOOK.get() is None:
         return json.loads(text, **options)
     if isinstance(text, bytes):

@@ -124,9 +124,9 @@ class HttpRequest:
     async def websocket(self, protocol: str = "", *, is_bulk: bool = False) -> WebSocket:
         """Accepts the request as a WebSocket, with a subprotocol that it has offered. Raises: CannotUpgrade.
 
-        Set `is_bulk` for a WebSocket that may carry files. It accepts larger messages, and does not answer
-        the client's Close frame until `close` is called. `close` then waits for a slow client, which would
-        otherwise lose the end of the data.
+        Set `is_bulk` for a WebSocket that may carry files. It accepts larger messages. If the client sends a
+        Close frame, the reply is delayed until the handler calls `close`. And `close` waits up to
+        LINGER_SECONDS for a slow client to read the remaining data, which would otherwise be lost.
         """
         raise CannotUpgrade("a WebSocket needs HTTP/1.1")
 

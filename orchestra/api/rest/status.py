@@ -86,8 +86,9 @@ def failure_status(error: ApiError, group: str = "") -> Status:
         # An expired list can offer a token with which the client may continue anyway.
         setattr(status.metadata, "continue", error.continue_)
     details = status.details
-    # `error.kind` is a resource (`deployments`) or a kind (`Deployment`), perhaps followed by `.GROUP`. If it
-    # lacks the group, add it to the details, and to a message that begins with a kind, as Kubernetes does.
+    # `error.kind` is a resource (`deployments`) or a kind (`Deployment`), perhaps followed by `.GROUP`. A
+    # missing group is filled in as in Kubernetes: for example, `Deployment "web" is invalid` becomes
+    # `Deployment.apps "web" is invalid`, and `details.group` becomes `apps`.
     kind, _, own_group = error.kind.partition(".")
     if not own_group and group and error.message.startswith(f"{kind}.{group} "):
         own_group = group
@@ -112,14 +113,14 @@ def failure_status(error: ApiError, group: str = "") -> Status:
 def _with_nil_paths(error: ApiError) -> ApiError:
     """Sets a violation's field to `<nil>` where Kubernetes does.
 
-    That is the case for a violation without a path, and for one of a schema's allOf, anyOf, oneOf or not. The
-    test suites of Kubernetes operators compare such messages.
+    Kubernetes does so if the violation has no path, or if a custom resource fails `allOf`, `anyOf`, `oneOf`
+    or `not` in its schema (a CombinatorViolation). The test suites of operators compare such messages.
     """
     violations = [
         each._replace(path="<nil>") if not each.path or isinstance(each, CombinatorViolation) else each
         for each in error.violations
     ]
-    # `invalid` builds an error whose message lists the violations. An error with another message is kept.
+    # `invalid` builds the message again from the violations, so skip an error that has a hand-written one.
     if violations == list(error.violations) or not error.message_lists_violations:
         return error
     return invalid(error.kind, error.name, violations)

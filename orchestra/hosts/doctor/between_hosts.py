@@ -120,8 +120,8 @@ def blocked_port_findings(
         if not is_fatal:
             problem += " once nodes are on different networks"
         remedy = open_port_remedy(host.facts.firewalls, port)
-        # If the machine does not have the address, the firewall is not the cause. `lacks_address` is False
-        # when in doubt, as for a host name. `facts.address` is where others most likely reach the machine.
+        # If the inventory gives an address that the machine certainly does not have, the firewall is not the
+        # cause. The remedy then suggests `facts.address`, which was detected on the machine itself.
         if host.facts.lacks_address(host.address):
             remedy = f"the machine has {host.facts.address} instead: correct its `address` in the inventory"
         yield index, Finding(problem, remedy, is_fatal)

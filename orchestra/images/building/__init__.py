@@ -1,5 +1,5 @@
 """Builds images from folders, wheels and binaries, and copies images between registries and archives.
 
-`orchestra push` and the commands for image archives use it. Start with `build`; `images` has the in-memory
-form of an image that all modules here share.
+`orchestra push` and the commands for image archives use it. Start reading at `build.py`. `images.py` defines
+how the modules of this package represent an image in memory.
 """

@@ -1,7 +1,7 @@
-"""Streams HTTP bodies between connections and files, for the handlers of the masters' image registry.
+"""Streams HTTP bodies between connections and files, for the handlers of the built-in OCI image registry.
 
-A transfer holds about one chunk in memory, and is aborted after a minute without progress. `disk.run` runs a
-blocking call in a thread.
+The registry runs in the control plane servers. A transfer holds about one chunk in memory, and is aborted
+after a minute without progress. `disk.run` runs a blocking call in a thread.
 """
 
 import asyncio

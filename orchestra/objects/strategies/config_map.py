@@ -54,7 +54,7 @@ class ConfigMapStrategy(Strategy[core.ConfigMap]):
         return [obj.metadata.name, str(len(obj.data) + len(obj.binaryData)), age(obj.metadata, now_ns)]
 
     def describe(self, out: Description, obj: core.ConfigMap, related: Sequence[ApiObject]) -> None:
-        """Writes the text of the `describe` command. A ConfigMap asks for no `related` objects."""
+        """Writes the text of the `describe` command."""
         out.metadata(obj.metadata)
         out.title("Data")
         for key in sorted(obj.data):

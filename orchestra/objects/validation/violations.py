@@ -3,10 +3,10 @@
 Every validation rule takes a `FieldErrors` and the path of the field that it checks, such as
 `spec.containers[0].image`, and adds a violation for each mistake.
 
-Some violations are *lenient*: they break a rule of Kubernetes that Orchestra 0.4.0 did not enforce, in an
-object that 0.4.0 was able to run. They reject a write that comes through the Kubernetes REST API, and any
-client's write of a custom resource. A write of a built-in kind through Orchestra's own gRPC API succeeds with
-a warning, so that existing manifests keep working.
+Some violations are *lenient*: they break a rule of Kubernetes that the earlier release Orchestra 0.4.0 did
+not enforce, in an object that it was able to run. They are only warnings when a built-in kind is written by a
+controller or through Orchestra's own gRPC API, so that existing manifests keep working. They are errors in
+the Kubernetes REST API, and for custom resources also in the gRPC API.
 """
 
 import json
@@ -27,7 +27,7 @@ Check = Callable[[str], str | None]
 VIOLATIONS_MAX = 1_000
 _VALUE_LENGTH_MAX = 128
 
-# The two reasons that `FieldErrors.with_kubernetes_reason` is given.
+# Two of Kubernetes' reasons for a field error. Other modules pass them to `with_kubernetes_reason`.
 INVALID: Final = "FieldValueInvalid"
 REQUIRED: Final = "FieldValueRequired"
 # The words with which a message begins, for each of Kubernetes' reasons.
@@ -80,7 +80,8 @@ class FieldErrors:
 
     # Views override these three.
     _violation_class: type[Violation] = Violation
-    # Pairs of a path and Kubernetes' replacement for it, applied in this order: innermost field first.
+    # The arguments of each call of `with_kubernetes_path` that led to this view, the last call first. `_add`
+    # applies the replacements in this order.
     _kubernetes_paths: tuple[tuple[str, str], ...] = ()
     # Kubernetes' reason, or "" if it is the same as ours.
     _kubernetes_reason = ""
@@ -128,7 +129,7 @@ class FieldErrors:
                 path = kubernetes_path + path.removeprefix(own_path)
         reason = self._kubernetes_reason or reason
         if path != violation.path or reason != violation.reason:
-            # The violation keeps our path and reason, and also carries the form that Kubernetes reports.
+            # Attach the same error as Kubernetes would report it, which is what REST clients get.
             violation = with_kubernetes_version(violation, Violation(path, _message(reason, detail), reason))
         self._append(violation)
 

@@ -38,9 +38,9 @@ class EventsView(View[core.Event, events.Event]):
     """Converts and validates Events for events.k8s.io/v1.
 
     That API requires an eventTime, which events written through the core group usually lack. Kubernetes
-    serves it as null, and its Python client then rejects the whole list. So such an event, if `_is_legacy`,
-    is served with the time of its first occurrence as its eventTime. That value is dropped again when the
-    event is written back.
+    serves it as null, and its Python client then rejects the whole list. So an event that has no eventTime,
+    and also lacks `action` or `reportingInstance`, is served with the time of its first occurrence as its
+    eventTime. That value is dropped again when the event is written back.
     """
 
     # The view's protobuf message, and the descriptions of its fields for `explain` and OpenAPI.
@@ -91,7 +91,7 @@ class EventsView(View[core.Event, events.Event]):
 
 
 def _is_legacy(event: core.Event) -> bool:
-    """Whether the event lacks one of the fields that are required in an event with its own eventTime."""
+    """Whether the event lacks `action` or `reportingInstance`, which are required if eventTime is set."""
     return not (event.action and event.reportingInstance)
 
 

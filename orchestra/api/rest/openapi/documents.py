@@ -41,8 +41,9 @@ def v3_json(routes: Sequence[RestRoute]) -> Iterator[bytes]:
 class V2JsonWriter:
     """Writes the OpenAPI v2 document, which covers all groups, in parts that can be cached separately.
 
-    A part has either paths or definitions: those of all built-in kinds, which come first, or those of one
-    custom kind or aggregated API. So a changed kind needs only its own parts written again.
+    All built-in kinds together have one part with their paths, and one with their schema definitions. These
+    two are written with `is_first`. Each custom kind and each aggregated API has two parts of its own, so
+    only those have to be written again when it changes.
     """
 
     def definitions(self) -> Definitions:

@@ -74,11 +74,12 @@ async def proxy_request(
     request = call.request
     http = h11.Connection(h11.CLIENT)
     host = f"[{address}]" if ":" in address else address
-    url_rewriter = UrlRewriter(prefix, request.header("host"), (host, f"{host}:{stream_request.port.port}"))
+    port = stream_request.port.port
+    url_rewriter = UrlRewriter(prefix, request.header("host"), (host, f"{host}:{port}"))
     first_chunk = b"" if request.header("upgrade") else await request.read()
     head = _request_head(http, call, prefix, host, has_body=bool(first_chunk))
     try:
-        # The `Pipe` buffers the bytes that are written to the tunnel.
+        # The `Pipe` is the tunnel's in-memory send buffer.
         async with tunnel_to(pod_streams, stream_request, Pipe()) as tunnel:
             backend: ByteStream = tunnel
             if scheme == "https":

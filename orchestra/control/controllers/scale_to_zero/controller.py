@@ -96,12 +96,11 @@ class ScaleToZeroReconciler:
         self, context: ControllerContext, scale_to_zero_index: ScaleToZeroIndex, service_use: ServiceUse
     ) -> None:
         # The index adds a workload's uid to this queue when the workload or the set of its Services changes,
-        # and when a use of it is reported.
+        # and when a node or the API server reports a connection to it.
         self.queue = scale_to_zero_index.queue
         # The index has an entry for each workload that has opted in, with the Services that select its pod
-        # template. Its `selected_by` returns the entries of one such Service.
+        # template. `selected_by(service)` returns the entries of the workloads that a Service selects.
         self._scale_to_zero_index = scale_to_zero_index
-        # Receives the reports that a Service is being used.
         self._service_use = service_use
         self._objects = context.objects
         self._clock = context.clock
@@ -307,7 +306,8 @@ class ScaleToZeroReconciler:
             # An open request is one that a master is proxying to one of the workload's pods or Services.
             is_used=entry.has_pending_use or any(map(self._service_use.has_open_request, (uid, *services))),
             has_pods=bool(pods),
-            # This is False once the EndpointSlices show that the endpoints are withdrawn.
+            # Whether its pods may still be listed as ready endpoints. The EndpointSlices are updated some
+            # time after `are_endpoints_withdrawn` is set.
             is_listed=not entry.are_endpoints_withdrawn or _has_ready_endpoint(slices, pods),
             survey_result=self.surveys.take_result(uid),
         )

@@ -1,14 +1,14 @@
 """Checks the cluster's entry points for requests: Ingresses, Gateways, HTTPRoutes and GRPCRoutes.
 
-This is part of the diagnosis behind the dashboard, `orchestra why` and `orchestra doctor`. `monitor.py` and
-`insight/why` each create an `EntryPointChecks` for one pass over the caches of the master that runs the
-controllers. The problems of an Ingress come from its controller, and those of the other kinds from their
-statuses, so the diagnosis never disagrees with Events and conditions. `services.py` checks the backends.
+This is part of the diagnosis behind the dashboard, `orchestra why` and `orchestra doctor`. It runs on the
+leader (the control plane server that runs the controllers), and reads its informer caches. The problems of an
+Ingress come from its controller, and those of the other kinds from their statuses, so the diagnosis never
+disagrees with Events and conditions. `services.py` checks the backends.
 
 Each result is an `Observation`, whose state is BAD (requests fail), BUSY (a warning, or something still in
 progress) or IDLE (only a remark). `is_minor` marks a BUSY result that is harmless or will probably go away,
-for example during the first GRACE_NS of an object. An Observation may also list the permissions that a caller
-needs to see its details. Its text is a sentence, and `sentence` adds the capital and full stop to a message.
+for example while an object is younger than GRACE_NS. An Observation may also list the RBAC permissions that a
+user needs to see its text. The function `sentence` capitalizes a message and adds a full stop.
 """
 
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
@@ -63,8 +63,8 @@ class EntryPoint:
     rules: Sequence[RouteRule] = ()
     # Whether Orchestra's proxy serves it, as opposed to another controller.
     is_ours: bool = False
-    # For a route: the hosts for which its listeners pass it requests. `orchestra why` matches a request's
-    # host against these instead of the hosts in `rules`. None for an Ingress or a Gateway.
+    # For a route: its spec.hostnames, and their intersections with the host names of its Gateways' listeners.
+    # `orchestra why` matches a URL against these, not the hosts in `rules`. None for an Ingress or a Gateway.
     hosts: Sequence[str] | None = None
 
 
@@ -99,7 +99,8 @@ class EntryPointChecks:
     def __init__(self, sources: InsightSources, now_ns: int) -> None:
         # The hub holds this master's connections to the nodes, and also its informers.
         self._informers = sources.hub.informers
-        # The state of the Ingress and Gateway controllers. They start on demand, and it is None until then.
+        # The state that the controllers of the edge (Ingresses and Gateways) share. It is None until they
+        # start, which is when the cluster first has an Ingress or the Gateway API's CRDs.
         self._edge = sources.edge()
         # The informers of the Gateway API's objects, by the name of their kind, such as "Gateway".
         self._caches: Mapping[str, Informer] = {} if self._edge is None else self._edge.gateway_caches
@@ -115,7 +116,7 @@ class EntryPointChecks:
         for cache in caches:
             keys = [(namespace, name) for name in cache.names(namespace)] if namespace else cache.all_keys()
             for key in keys:
-                # Lets other tasks run if the time slice for computing API responses is used up.
+                # Lets other tasks run if building API responses has taken too long in this loop iteration.
                 await yield_if_due(for_response=True)
                 if (obj := cache.get(*key)) is not None:
                     yield await self.check(obj)
@@ -363,8 +364,8 @@ class EntryPointChecks:
         if _is_condition_true(route, status, "PartiallyInvalid"):
             yield Observation(pb.BAD, _condition_text(conditions["PartiallyInvalid"]))
         source = f"{entry.name.kind}/{entry.name.namespace}/{entry.name.name}"
-        # `table` merges the rules of all routes. If an older route has won a conflict with this one's rules
-        # there, the message of Accepted explains that.
+        # `table` has the merged rules of all routes, for the proxy. If an older route has a rule for the same
+        # requests, this route's rule is not served. Accepted then stays true, but its message says so.
         if self._edge is not None and "Accepted" in conditions and self._edge.table.conflicts_of(source):
             yield Observation(pb.BAD, _condition_text(conditions["Accepted"]))
 

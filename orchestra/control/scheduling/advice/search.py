@@ -7,7 +7,8 @@ reported.
 - The "subject" is the pod or workload that the user asks about. Its `source` is the API object, and its
   `file` is the manifest that the object comes from, or "" if it comes from the cluster. Its pods are `placed`
   (on a node), `waiting` (for a node) or `outdated` (of an old revision).
-- The "model" is a simulated copy of the cluster, and a "trial" is a block whose changes to it are undone.
+- The "model" is a simulated copy of the cluster. Changes to it inside `with model.trial()` are undone at the
+  end of the block.
 - The "stuck" pod is the first that gets no node.
 - A `ProposedChange` has a text for the user, an impact (a number for how disruptive it is), the arguments of
   a command that makes it (if any), and a function that simulates it. That function is `edit` for the pods'
@@ -54,8 +55,8 @@ from orchestra.objects.volumes import claim_names
 from orchestra.pb import core, meta
 
 ADVICE_MAX: Final = 3
-# The search ends after this much work. A simulation costs one unit for each node and five for each pod, but a
-# pod with PersistentVolumeClaims costs one unit for each node.
+# The search ends when its simulations have cost this much in total. One simulation costs the number of nodes,
+# plus 5 for each waiting pod. If the pods have PersistentVolumeClaims, each costs the number of nodes, not 5.
 WORK_MAX: Final = 400_000
 _COMBINATIONS_PER_NODE: Final = 4
 # Without a measured peak usage, the advice leaves a pod at least this fraction of what it requests now.
@@ -97,14 +98,14 @@ class AdviceSearch:
         return self._work > WORK_MAX
 
     def run(
-        self, holds: Sequence[RejectionReason], nearest: Mapping[str, Sequence[RejectionReason]]
+        self, blockers: Sequence[RejectionReason], nearest: Mapping[str, Sequence[RejectionReason]]
     ) -> list[Advice]:
         """Returns the advice, the best first.
 
-        holds: the reasons that keep the pod off all nodes.
+        blockers: the reasons that keep the pod off all nodes, such as scheduling gates or a quota.
         nearest: by node name, the rejection reasons of the nodes that come closest to fitting.
         """
-        unblocking = [change for reason in holds for change in changes_for_blocker(reason)]
+        unblocking = [change for reason in blockers for change in changes_for_blocker(reason)]
         found = [self._try_changes(unblocking)] if unblocking else []
         rollout_changes = list(self._raise_max_unavailable())
         for changes, scarce in self._combinations(nearest):
@@ -146,8 +147,7 @@ class AdviceSearch:
         """
         found: dict[tuple[str, ...], tuple[list[ProposedChange], list[str]]] = {}
         with self._model.trial():
-            # This simulates only what happens before the stuck pod's turn, so the model is as that pod saw
-            # it.
+            # Place only the pods that come before the stuck pod, so that the model is as that pod saw it.
             simulate(self._model, self._subject, until=self._pod)
             # The shape holds the properties of the pod that matter for scheduling.
             shape, _ = self._model.shape(self._pod)
@@ -198,7 +198,7 @@ class AdviceSearch:
     def _try_lower_requests(self, others: Sequence[ProposedChange], scarce: Sequence[str]) -> Advice | None:
         """Tries the changes `others` together with lower requests of the `scarce` resources.
 
-        It finds the highest requests that help as much as the lowest possible ones.
+        It lowers the requests no further than is needed to place as many pods as the lowest caps would.
         """
         ranges = {resource: self._possible_caps(resource) for resource in scarce}
         if not all(ranges.values()):
@@ -219,9 +219,11 @@ class AdviceSearch:
         return best
 
     def _editable_requests(self, resource: str) -> dict[str, int]:
-        """Returns the requests by container name, without containers that admission has injected."""
-        # `spec_of` returns the pod spec as the user wrote it. `resources_in` returns a dict whose keys are
-        # the names of that spec's containers, and WHOLE_POD for the pod-level resources.
+        """Returns the requests by container name, without containers that admission has injected.
+
+        The key WHOLE_POD, which is "", is always present, and has the request in the pod's `spec.resources`.
+        """
+        # `spec_of` returns the pod spec as the user wrote it. Only the containers named there are included.
         return requests_in(self._pod.spec, resource, resources_in(spec_of(self._subject.source)))
 
     def _possible_caps(self, resource: str) -> range:
@@ -245,7 +247,7 @@ class AdviceSearch:
     def _lower_request(self, resource: str, cap: int) -> ProposedChange:
         requested = self._editable_requests(resource)
         names = [name or "the pod" for name, amount in requested.items() if amount > cap]
-        # `requested` has an entry for each container, and the entry WHOLE_POD for the pod-level resources.
+        # Say whose request it is, unless the pod has one container and no pod-level request (WHOLE_POD).
         whose = f" of {abbreviated_list(names)}" if len(requested) > 2 or requested[WHOLE_POD] else ""
         largest = max(requested.values())
         use = measured_usage(resource, (*self._subject.placed, *self._subject.outdated), self._usages)

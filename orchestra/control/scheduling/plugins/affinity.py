@@ -35,8 +35,8 @@ class NodeAffinity:
         preferred = shape.affinity.preferredDuringSchedulingIgnoredDuringExecution
         if not preferred:
             return {}
-        # The nodes by their sum of weights. The first argument is the key under which this is cached, and
-        # `affinity_bytes` is the pod's serialized node affinity.
+        # `partition` groups all nodes by the lambda's result: {sum of weights: set of nodes}. It caches that
+        # under its first argument, in which `affinity_bytes` is the pod's serialized node affinity.
         weights = view.node_index.partition(
             ("preferred", shape.affinity_bytes),
             lambda node: sum(each.weight for each in preferred if term_matches(each.preference, node)),

@@ -75,8 +75,9 @@ def gives_devices(source: str, volume: str) -> bool:
     `volume` is the volume's path on the node, and `source` is the path that is mounted: the same, or a
     subPath in it.
 
-    The result is true for a volume in /dev (but not all of /dev), and for a volume that is a single file. In
-    any other volume, a pod may have created the device files itself.
+    The result is true for a volume below /dev, such as /dev/dri, and for a volume that is a single file. It
+    is false for a mount of /dev itself or of /dev/shm. It is also false for a directory elsewhere, because a
+    pod could create a device file for one of the node's disks there, and so gain access to that disk.
     """
     is_device_volume = _is_in_dev(volume) and os.path.realpath(source) != "/dev"
     return is_device_volume or (source == volume and not os.path.isdir(source))
@@ -122,7 +123,8 @@ def write_list(group: str, rules: Sequence[Rule]) -> None:
 def make_once(group: str, rules: Sequence[Rule]) -> None:
     """Creates a cgroup v1 with these rules, unless it exists and has rules already.
 
-    It is used for the one cgroup that containers with the default rules can share. Raises: OSError.
+    Containers that need only the DEFAULT rules can share such a cgroup, which saves creating one for each.
+    Raises: OSError.
     """
     listed = cgroupfs.read(f"{group}/devices.list")
     # The list of a cgroup that allows everything is `a *:* rwm`.

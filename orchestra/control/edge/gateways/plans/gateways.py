@@ -4,14 +4,16 @@
 into the object's status and into the route table, which merges the routes of all Ingresses and Gateways for
 the HTTP proxy on each node. A `ParsedResource` is an object with its spec as parsed JSON.
 
-A front is a port on which the nodes' proxies listen. For each of its ports, a Gateway gets a front of its
-own, which clients reach through the Gateway's Service. If the cluster has no pool of load-balancer addresses,
-the Gateway is also served on a node front: the same port number on the nodes' own addresses, which it shares
-with Ingresses and other Gateways. The target port of a Gateway's own front is the proxies' port to which the
-Gateway's Service forwards.
+A "front" is a port on which the proxies accept requests. A Gateway's port, such as 443, has one or two:
 
-A fact is a tuple that one plan provides and other plans depend on (see `inputs.py`). `PlanInputs` is a plan's
-view of the cluster. The keys of its `dependencies` are the facts whose change causes a new plan.
+- The Gateway's own front. Clients connect to port 443 of the Gateway's Service, which forwards to a "target
+  port" on the proxies that is allocated to this front alone.
+- A "node front", only if the cluster has no pool of load-balancer addresses. Clients connect to port 443 of a
+  node's own address. Ingresses and other Gateways share this front.
+
+A "fact" is a tuple that names something on which a plan depends, such as ("Service", NAMESPACE, NAME), or
+("node host", 443, "a.com") for another Gateway's use of that host name. A plan looks facts up through
+`PlanInputs`, which records them in `dependencies`. When one of them changes, the plan is computed again.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -41,8 +43,9 @@ from orchestra.pb import routes_v1_pb2 as routes
 _WEB_PORTS: Final = {80: "HTTP", 443: "HTTPS"}
 # For how many DNS names a listener's additional certificates (all but its first) are served.
 _ADDITIONAL_NAMES_MAX: Final = 100
-# The creation time under which a Gateway defines a node front. The route table uses the oldest definition, so
-# that of the Ingresses, which has a default certificate, always wins.
+# A fake creation time, later than any real one, for the node fronts that a Gateway puts into the route table.
+# If several entries define the same front, the table uses the oldest. So a Gateway never overrides the
+# definition that is made for Ingresses, which has a default certificate.
 _YOUNGEST: Final = 1 << 62
 
 
@@ -239,9 +242,10 @@ def table_source_names(gateway: ResourceRef) -> tuple[str, str]:
 def routes_of_gateway(plan: GatewayPlan) -> tuple[SourceRoutes, SourceRoutes]:
     """Returns two entries for the route table: the Gateway's own fronts and hosts, and its node fronts.
 
-    A host is one host name at one front. The Gateway's `HostPart` for it has no routing rules, only the name
-    of a certificate. With `ends_search`, a request that matches no rule of the host does not fall through to
-    a wider host name. With `one_label`, a wildcard matches exactly one DNS label, as in a certificate.
+    A "host" (`HostKey`) is a pair of a front and a host name. With `one_label`, a wildcard in that name
+    matches exactly one DNS label, as in a certificate. A `HostPart` is what one object contributes to a host:
+    for a Gateway, the name of a certificate and no routing rules. With `ends_search`, a request for "a.b.c"
+    that matches no rule of its host is not tried against the rules of "*.b.c".
     """
     hosts: dict[HostKey, HostPart] = {}
     certificates = {}
