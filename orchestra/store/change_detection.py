@@ -42,7 +42,7 @@ def _split(stored: bytes) -> tuple[bytes, bytes, bytes] | None:
         status_size, status_start = read_varint(stored, spec_end + 1)
         if status_start + status_size != len(stored) or stored[spec_end : spec_end + 1] != _STATUS_TAG_BYTE:
             return None
-    # The "pack" is the stored form of the managed fields, at the end of the metadata.
+    # `without_pack` cuts off metadata.managedFields, which are stored compressed at the end of the metadata.
     return without_pack(stored[metadata_start:metadata_end]), stored[spec_start:spec_end], stored[spec_end:]
 
 

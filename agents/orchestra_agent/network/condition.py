@@ -30,8 +30,8 @@ def host_network(why: str) -> core.NodeCondition:
 def rootless_network(layout: NetworkLayout) -> core.NodeCondition:
     """Returns the condition PodNetwork of a node with a working pod network whose agent is not root.
 
-    Orchestra can also run a pod without an image, as programs of the machine. On such a node, these pods stay
-    in the machine's network.
+    In Orchestra a pod may have no image, and run programs that are installed on the machine. If the agent is
+    not root, such a pod gets no address of its own, and uses the machine's network.
     """
     message = (
         f"pods with an image get addresses of {_pod_cidrs(layout)} in a user namespace, which slirp4netns "
@@ -53,10 +53,10 @@ def pod_network(
 
     `rules_error` is why the node's nftables rules cannot be updated, and `firewall_problem` describes the
     packets that the machine's firewall drops. Each is "" if there is no such problem. `faults` are those that
-    probes have found on the paths to other nodes. `send_only_nodes` are nodes that are not ready, and that
-    send packets but receive none. They are mentioned, but do not count as a fault of this node.
+    probes have found on the paths to other nodes. `send_only_nodes` are NotReady nodes whose probes arrive
+    here, but that do not answer this node's. The message names them, but they do not make the status False.
 
-    The message does not count the other nodes, because each node that joins would then change every Node.
+    The message omits the number of other nodes, or every Node would need an update whenever a node joins.
     """
     if rules_error:
         message = f"changes of Services are not applied on this node: {rules_error}"

@@ -90,8 +90,8 @@ COMMANDS = (
         orchestra exec -i web-5d4f8-x2x9p -- sh -c 'cat > notes' < notes
         """,
         _exec,
-        # `takes_command` accepts `-- COMMAND`. If the function in `is_short_read` returns True, `_exec` is
-        # run without an event loop, and its session has a `blocking_reader`.
+        # `takes_command` accepts `-- COMMAND`. A "short read" is any invocation that needs no event loop.
+        # For it, `_exec` gets a session that has a `blocking_reader`.
         takes_command=True,
         is_short_read=_can_run_without_event_loop,
     ),

@@ -99,7 +99,8 @@ class AgentHub:
     Args:
         master: this master's name.
         masters: returns the API addresses of all masters, which each agent is sent.
-        lease_ms: the duration of a node's lease, without which its agent stops pods that must not run twice.
+        lease_ms: how long an agent that cannot reach a master keeps running its pods that have the annotation
+            `orchestra.dev/at-most-one: "true"`. It then stops them, so that other nodes can take over.
         eviction_grace_ms: how long a lost node keeps its pods.
         service_use: receives the agents' reports on the traffic of Services that can scale to zero.
         loads: receives the CPU and memory usage of autoscaled pods.
@@ -125,7 +126,8 @@ class AgentHub:
     ) -> None:
         self.informers = informers
         self.liveness = liveness
-        # `opened_ns` is the time since which agents can connect. While it is None, none counts as missing.
+        # `opened_ns` is when this master began to accept agents. The timeout for an agent's first connection
+        # does not run until `start` sets it.
         liveness.opened_ns = None
         # The wall time at which the store was last restored from a backup, or None. The control plane sets it
         # before start().
@@ -149,6 +151,7 @@ class AgentHub:
         }
         # Which masters the nodes cannot reach.
         self.reachability = MasterReachability(self._sessions, objects.rng)
+        # `last_withdrawal` rises when a pod stops being a ready endpoint. The next round is then urgent.
         self.rounds = Rounds(objects.store, informers, lambda: self._drain_notifier.drains.last_withdrawal)
         self.service_use.delay_ms = self.rounds.delay_ms
         self._drain_notifier: DrainNotifier = DrainNotifier(
@@ -170,7 +173,8 @@ class AgentHub:
         self.lease_extension = LeaseExtension(objects, liveness, lease_ms)
         # Before leases are renewed, `check_guards` confirms with the store that this master still leads.
         self._leases = LeaseRenewer(objects.check_guards, self._welcomes.pace, self.lease_extension.grant)
-        # A receipt is a digest of the versions of a node's pods, which its agent presents when it reconnects.
+        # A receipt is a hash of the resourceVersions of a node's pods. The agent gets it from the leader, and
+        # presents it when it reconnects. If it still matches, the pods are not sent again.
         self._receipts = Receipts(self._feed.pods, self._may_lack_pods)
         self._inbox = Inbox(
             clock=objects.clock, liveness=liveness, crash_detector=self._crash_detector,
@@ -263,7 +267,7 @@ class AgentHub:
         self._crash_detector.spawner_vouched(request.node, request.instance, seconds, now_ns)
 
     async def attend(self, request: agent.VouchRequest) -> None:
-        """Handles the Attend call, which means the same as Vouch for as long as the call stays open."""
+        """Handles the Attend call: a Vouch call that stays open, so that it breaks if the spawner dies."""
         seconds = clamp_wait_seconds(request.restart_seconds)
         await self._crash_detector.attend(request, seconds, self._objects.clock.monotonic_ns)
 
@@ -285,8 +289,8 @@ class AgentHub:
             return
         session, register = opened
         session.relay = relay
-        # The origin is the agent's own connection to this master, whose keepalive follows the pace. A relayed
-        # session has none.
+        # `origin()` is the connection on which this call arrived. The session keeps it in order to adjust its
+        # ping interval to the pace, unless the connection comes from a relaying master.
         session.origin = context.origin() if context is not None and not relay else None
         try:
             async with session:
@@ -397,7 +401,8 @@ class AgentHub:
             explain_wait = partial(self._feed.network.explain_wait, node)
             explain_wait(why)
             session.tasks.start("ranges", lambda: self._pod_cidrs.assign_later(register, explain_wait))
-        # The agent stops pods that the snapshot lacks, so it must not be older than what the agent knows.
+        # Waits for the informers to catch up. An outdated snapshot could lack a pod that the agent already
+        # runs, and the agent would stop that pod.
         await self._feed.wait_current(self._objects.store.revision)
         await yield_if_due()
         if register.pods:
@@ -406,7 +411,6 @@ class AgentHub:
         self._drain_notifier.drains.session_opened(node)
         # The update that tells the agent of a recent restore from a backup, or nothing if there was none.
         restore_notice = restore_updates(self.restored_ns, self._objects.clock.wall_ns())
-        # With a valid receipt, the agent need not be sent its pods again.
         keeps_pods = self._receipts.is_valid(register)
         self.resources.session_opened(session, register)
         routes = self.routes.snapshot(node)
@@ -428,8 +432,8 @@ class AgentHub:
     def _may_lack_pods(self, node: str) -> bool:
         """Whether a node may lack a pod although its agent has been sent all queued updates.
 
-        That is so while a pod waits for its NetworkPolicies, and shortly after the store was restored from a
-        backup, when agents may delay the start of pods.
+        That is so while a pod is withheld until the node has its NetworkPolicies. It is also so shortly after
+        the store was restored from a backup, when agents delay starting pods with PersistentVolumeClaims.
         """
         is_restored = bool(restore_updates(self.restored_ns, self._objects.clock.wall_ns()))
         return is_restored or self._feed.policies.holds_pod_of(node)
@@ -447,7 +451,8 @@ class AgentHub:
     def _close_session(self, session: AgentSession, has_tls: bool) -> None:
         """Cleans up after a session, and decides whether its node counts as lost now or after a wait.
 
-        `has_tls` is whether the agent has a node certificate. Its spawner then gets time for a TLS handshake.
+        After a broken stream, the node's spawner has a short time to call Vouch or Attend. `has_tls` says
+        that the node connects with TLS, which lengthens that time to allow for the handshake.
         """
         node = session.node
         session.registration_slot.release()

@@ -13,9 +13,9 @@ from typing import Any, Final
 SLEEP_AFTER: Final = "orchestra.dev/sleep-after"
 # On a sleeping workload: the number of replicas with which it wakes.
 ASLEEP: Final = "orchestra.dev/asleep"
-# When a user explicitly asks for 0 replicas, the API server sets ASLEEP to this value while it handles the
-# request. A later step of the same update removes the annotation, so that no connection wakes the workload.
-# The value is never stored.
+# A temporary value of ASLEEP, which is never stored. If a user scales a sleeping workload to 0, its replicas
+# do not change, because they are 0 already. So the API server marks such a request with this value.
+# `update_sleep_state` then removes the annotation, so that connections no longer wake the workload.
 STAYS_DOWN: Final = "0"
 # Is "true" on each EndpointSlice of a Service whose workload may sleep, whether it sleeps now or not. Agents
 # track the traffic of such a Service, and hold its connections while it has no ready endpoint.

@@ -3,9 +3,9 @@
 That pod network is in its own network namespace. slirp4netns reads its packets from a tap device, and relays
 them through ordinary sockets of the user. `namespace_holder.py` calls `start`, and again if slirp4netns dies.
 
-The namespace's loopback device stays down, so packets to loopback addresses also leave through slirp4netns.
-That is how a Service reaches an endpoint on the machine's loopback, such as the API server. The node's
-nftables rules keep pods from connecting to such addresses directly.
+The namespace's loopback device stays down, so packets to 127.x.y.z follow the default route to slirp4netns,
+which delivers them to the machine's own loopback. Pods need this for a Service whose endpoint listens there,
+such as the API server. The node's nftables rules keep pods from connecting to such addresses directly.
 
 With `with_tunnel`, other machines reach the pods through the VXLAN tunnel that connects the nodes.
 slirp4netns then forwards the tunnel's UDP port into the namespace.

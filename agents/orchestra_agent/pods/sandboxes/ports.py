@@ -5,8 +5,9 @@ agent (the node's daemon, like the kubelet) chooses a free port, and tells the p
 variable. Several nodes, each with its own agent, may share one machine and its ports. `network_attachment.py`
 calls this module.
 
-`fixed_port` returns the containerPort if the program is assumed to listen on exactly that port, because it
-runs its image's own command or the manifest sets PORT to that number. Otherwise it returns 0.
+Some programs are assumed to listen on their containerPort, whatever port the agent chooses. That is so if the
+container has an image and no `command`, or if its `env` sets PORT to the containerPort. `fixed_port` returns
+the containerPort for these, and 0 for all others.
 
 A `HostPort` is the result for one declared port: `host_port` is the reserved port of the node, and `host` is
 the manifest's hostIP. Its `fixed` is unrelated to `fixed_port`: it means that the manifest sets a hostPort.
@@ -32,8 +33,8 @@ Ports = Mapping[str, Sequence[HostPort]]
 async def free_fixed_ports(containers: Iterable[core.Container], address: str) -> None:
     """Makes the Service proxies on this machine stop listening on the ports that these containers require.
 
-    Without a pod network, agents proxy Services on loopback addresses, which can conflict with a container
-    that needs one particular port. `address` is the node's IP address.
+    On a node whose pods have no IP addresses of their own, the agent's proxy serves Services at 127.x.y.z.
+    While it listens on a port there, no container can bind that port at 0.0.0.0. `address` is the node's IP.
     """
     for container in containers:
         for port in container.ports:

@@ -3,7 +3,7 @@
 The spawner is the parent process of all containers of a node, and outlives the node's agent. It keeps each
 pod's "checkpoint", the agent's serialized state of that pod, for the next agent. The node's "lease" is a
 deadline that the masters keep extending while the agent reaches them. When it passes, the spawner kills the
-pods that must never run on two nodes at once.
+pods with the annotation `orchestra.dev/at-most-one: "true"`, so that other nodes can safely take over.
 
 Import this module only under `TYPE_CHECKING`: the spawner must not load `typing`.
 
@@ -36,8 +36,8 @@ LimitValues = Mapping[LimitName, int]
 
 # The fields of `contract.VolumeMount`, as a JSON array: source, target, read_only, volume, follows_host,
 # kind, is_bidirectional, is_recursive, options. Up to version 0.4.0 a row has only the first five.
-# `volume` is the directory that the source must not leave, `follows_host` is the mount propagation
-# HostToContainer, and `kind` is the type of the volume.
+# `volume` is the volume's directory, and `source` is that directory or a subPath inside it. `follows_host` is
+# the mount propagation HostToContainer, and `kind` is the type of the volume, such as "node" for a hostPath.
 MountRow = tuple[str, str, bool, str, bool] | tuple[str, str, bool, str, bool, str, bool, bool, Sequence[str]]
 
 
@@ -67,7 +67,8 @@ class SecuritySettings(TypedDict):
     devices: Sequence[str]
     # The image's USER[:GROUP], by name or number. It applies where `user` or `group` is None.
     image_user: str
-    # Whether the pod's namespace enforces a level of Pod Security, so that the node's files are hidden.
+    # Whether the pod's Kubernetes namespace enforces the Pod Security level baseline or restricted. A
+    # container without an image then sees only the node's programs, libraries and parts of /etc.
     confined: bool
     # Whether the process keeps the agent's supplementary groups instead of getting its own.
     keeps_groups: bool
@@ -184,15 +185,17 @@ class StartOptions(TypedDict):
     stdin: bool
     # Whether the standard streams are a terminal.
     tty: bool
-    # The volume mounts.
     mounts: Sequence[MountRow]
     # The agent's /proc/PID. Through it the spawner opens hostPath volumes in the agent's mount namespace. It
     # is "" unless the agent is root on the host.
     agent: str
     # A running container whose PID namespace this container joins (targetContainerName), or "".
     beside: str
-    # What the root file system is made of: "image" (the `layers`), "node" (the node's files below a writable
-    # layer), "live" (the node's files, read-only and without an overlay), or "programs" (only `shown`).
+    # The container's root file system. A container that runs a program installed on the node needs no image.
+    #   "image"     the image in `layers`
+    #   "node"      an overlay of the node's own `/` with a writable layer on top
+    #   "live"      the node's own `/`, read-only and without an overlay, so the node's changes show at once
+    #   "programs"  an empty directory, to which the node's paths in `shown` are added
     base: str
     # The directories of the image's layers, the lowest first.
     layers: Sequence[str]
@@ -207,7 +210,6 @@ class StartOptions(TypedDict):
 class StartRequest(PodRequest, ContainerRequest, StartOptions):
     """`start` starts a container. The reply comes once its program runs, or has failed to."""
 
-    # The command line.
     argv: list[str]
     # The complete environment.
     env: dict[str, str]
@@ -221,7 +223,6 @@ class StartRequest(PodRequest, ContainerRequest, StartOptions):
 class ExecuteRequest(ContainerRequest):
     """`execute` runs a command in a running container."""
 
-    # The command line.
     argv: list[str]
 
 
@@ -249,7 +250,6 @@ class HangUpRequest(TypedDict):
 class SignalRequest(ContainerRequest):
     """`signal` sends a container's main process its stop signal."""
 
-    # The signal's number.
     signal: int
 
 
@@ -258,7 +258,6 @@ class LimitRequest(TypedDict):
 
     # A container, a pod's uid, or "" for all pods of the node together.
     name: str
-    # The new limits.
     limits: LimitValues
 
 
@@ -272,7 +271,7 @@ class StatsOptions(TypedDict):
 class RememberOptions(TypedDict):
     """The key of `remember` that has a default."""
 
-    # Containers whose exits the checkpoint includes. The spawner forgets these exits.
+    # Ended containers whose exit is recorded in this checkpoint. Each is handled as by `acknowledge`.
     settled: Sequence[str]
 
 
@@ -286,8 +285,8 @@ class RememberRequest(PodRequest, RememberOptions):
 class DeathNoticeOptions(TypedDict):
     """The keys of `bequeath` that have defaults."""
 
-    # For how many seconds the call is held open, so that the master notices if the machine goes down too.
-    # With 0 it is made once.
+    # For how many seconds the call stays open while no agent is back. The master sees it break if the machine
+    # goes down too. With 0, the master answers at once, and a failed call is not retried.
     stays_s: float
     # Four strings: the master's TLS server name, and the paths of the CA bundle, the client certificate and
     # its key. Empty for a call without TLS.
@@ -303,7 +302,8 @@ class DeathNoticeRequest(DeathNoticeOptions):
     # The master's address.
     host: str
     port: int
-    # The call as bytes of HTTP/2, decoded as Latin-1.
+    # The bytes to send: the whole call in HTTP/2, which the agent encodes because the spawner has no gRPC
+    # library. They are decoded as Latin-1 to fit into JSON.
     words: str
 
 
@@ -342,8 +342,8 @@ class KeepListeningRequest(TypedDict):
 class ListOptions(TypedDict):
     """`list` asks for everything that a new agent takes over."""
 
-    # The agent's /proc/PID, or "". The spawner's mount namespace has a copy of each of the node's mounts.
-    # Given this path, the spawner from now on unmounts a copy when the agent no longer sees its original.
+    # The agent's /proc/PID, or "". The spawner watches the file mountinfo there. When the node unmounts a
+    # file system, the spawner unmounts it in its own mount namespace too, where it would keep the disk busy.
     agent: str
     # Whether to test if pods can have user namespaces, which takes a fork.
     try_users: bool
@@ -387,7 +387,8 @@ class ErrorReply(Reply, ErrorDetails):
 class ProcessErrorReply(ErrorReply):
     """The reply to `start` or `execute` when the forked process could not run its program.
 
-    The further keys serve an agent that has restarted since the request, and so does not know the `id`.
+    A restarted agent does not know the `id` of its predecessor's request. The keys below still tell it which
+    container has failed to start.
     """
 
     # The container's name, or "" for a command.
@@ -523,7 +524,7 @@ class ListReplyOptions(TypedDict):
 class ListReply(Reply, ListReplyOptions):
     """The reply to `list`. If `isolated`, `given` has the spawner's root directory and mount namespace."""
 
-    # Whether the spawner and its containers have namespaces.
+    # Whether containers run in their own Linux namespaces, rather than as plain processes.
     isolated: bool
     # The uids of the pods that have a sandbox.
     pods: list[str]

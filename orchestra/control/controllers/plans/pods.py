@@ -34,8 +34,7 @@ class PodActions:
     delete: tuple[core.Pod, ...] = ()
     # The finished pods to delete, which need no grace period.
     remove: tuple[core.Pod, ...] = ()
-    # The pods whose Ready condition has a time in the future, because a master with a fast clock wrote it.
-    # That time is reset to the present.
+    # The pods whose Ready condition has a time in the future, due to clock skew. It is reset to the present.
     reset_ready: tuple[core.Pod, ...] = ()
 
 
@@ -143,8 +142,8 @@ def deletion_rank(pod: core.Pod, neighbours: int, available: bool = True) -> tup
     The criteria, in order: not scheduled, pending, not ready, not yet `available`, lower deletion cost, more
     pods of the same workload on its node (`neighbours`), ready for a shorter time, more restarts, newer.
 
-    Source: Kubernetes' ActivePodsWithRanks, which ignores availability. Without that criterion, a rollout
-    with minReadySeconds could lose an available pod when it expects to lose an unavailable one.
+    Source: Kubernetes' ActivePodsWithRanks, which ignores availability. It is added because a rollout assumes
+    that scaling down deletes the unavailable pods first, including those that are not past minReadySeconds.
     """
     since = ready_since_ns(pod)
     ready = is_ready(pod)

@@ -7,7 +7,8 @@ secret with which a machine joins the cluster.
 from typing import Final
 
 PREFIX: Final = b"/orchestra/"
-# The Trust record: the cluster's certificate authorities, and its secret keys encrypted for each master.
+# The message `Trust`. It has the cluster's certificate authorities, and the cluster's secret keys (for
+# signing, and for encrypting Secrets). Each master has a copy of those keys, encrypted with its public key.
 TRUST: Final = PREFIX + b"trust"
 # The prefix of the credentials of users and nodes, and of join tokens. The credential's ID follows.
 CREDENTIALS: Final = PREFIX + b"credentials/"

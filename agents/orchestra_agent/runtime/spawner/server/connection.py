@@ -140,7 +140,7 @@ class AgentLink:
         self._poller.watch(listener, lambda: self._accept(listening))
 
     def stop_accepting(self) -> None:
-        """Stops accepting, before the spawner exits. An agent that connects now gets no reply until then."""
+        """Stops accepting connections, because the spawner is about to exit. The socket stays open."""
         if self._listener is not None:
             self._poller.forget(self._listener.fileno())
 
@@ -156,7 +156,7 @@ class AgentLink:
     def send_reply(self, request_id: int | None, reply: protocol.Reply) -> None:
         """Sends a reply if an agent is connected. Its file descriptors are closed in any case."""
         header: protocol.Header = {"id": request_id}
-        # `given` has the file descriptors for the agent. In the frame it is replaced by their number.
+        # `given` lists the file descriptors to pass to the agent. The JSON only says how many there are.
         fds = reply.get("given", [])
         if fds:
             header["given"] = len(fds)

@@ -2,9 +2,10 @@
 
 The spawner, the parent process of all containers, does this even while the agent (the node's daemon, like the
 kubelet) is not running. The lease is the time until which the control plane promises not to start this node's
-pods elsewhere. It only concerns "leased" pods, which must never run twice. A `Sandbox` is the spawner's
-record of one pod, and its `lease_over` is set once `expire` has returned the pod to be killed.
+pods elsewhere. It only concerns "leased" pods: those with the annotation `orchestra.dev/at-most-one: "true"`,
+as StatefulSet pods without local data have. They are killed so that they never overlap with a replacement.
 
+A `Sandbox` is the spawner's record of one pod. Its `lease_over` is set once `expire` has returned that pod.
 `until_ns` is the end of the lease, as a time of CLOCK_BOOTTIME.
 """
 

@@ -5,8 +5,9 @@ node, like the kubelet, and the masters are the control plane servers. A pod is 
 counts as available for a PodDisruptionBudget.
 
 A `Reboot` is a record in an annotation of the Node. `since` is when its current stage began, `message` says
-what it waits for or why it ended, and `force` allows it to evict pods that have no controller. `masters` and
-`ready` are the counts that `_begin` has recorded. `at` returns a copy of the record in another stage.
+what it waits for or why it ended, and `force` allows it to evict pods that have no controller. `masters` is
+how many masters ran before the drain, and `ready` how many ready pods each affected workload had then. `at`
+returns a copy of the record in another stage.
 
 A reboot passes through these stages, of which Draining, Rebooting and Returning are UNDER_WAY:
 
@@ -37,8 +38,9 @@ from orchestra.pb import core, storage
 # A reboot fails if one of its stages takes longer than this.
 STAGE_SECONDS: Final = 30 * 60
 # A replicated volume is a PersistentVolume whose data is on one node, and is regularly copied to another.
-# After its pods have stopped, it is copied one last time. The stage Draining waits for that copy only until
-# the stage has lasted this long. Without the copy, the volume's pods wait until their node is back.
+# After its pods have stopped, it is copied one last time, so that they can start on the other node with all
+# their data. Once the stage Draining has lasted this long, the node is rebooted even without that copy. Those
+# pods then cannot start until the node is back.
 LAST_COPY_SECONDS: Final = 20 * 60
 # The shortest duration of the stage Returning. Until the agent's first reports after the boot are written,
 # pod statuses from before the boot may still show Ready.
@@ -197,8 +199,8 @@ def _plan_draining(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> 
         return RebootStep(node, reboot.at(stages.CANCELLED, cluster.now, "the window has closed"))
     if why := _obstacle(cluster, node, reboot):
         return RebootStep(node, replace(reboot, message=why))
-    # Pods that were created over a second after the drain began are left alone. They are on the node despite
-    # the cordon, so a replacement would return after each eviction.
+    # A pod that was created over a second after the drain began is not evicted. It has bypassed the cordon,
+    # for example with a toleration, so its replacement could land here too, and the drain would never end.
     pods = [
         p for p in _pods_to_drain(cluster, node) if p.metadata.creationTimestamp.seconds <= reboot.since + 1
     ]
@@ -213,7 +215,7 @@ def _plan_draining(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> 
         return RebootStep(
             node, replace(reboot, message=wait_reasons[0] if wait_reasons else "its pods are stopping"), evict
         )
-    # These are the replicated volumes whose last copy is due and can succeed.
+    # The node's replicated volumes that still need their last copy, except those that cannot be copied now.
     uncopied = awaited_copies(cluster.volumes(), name_of(node), cluster.pods_on(name_of(node)))
     if uncopied and cluster.now - reboot.since < LAST_COPY_SECONDS:
         return RebootStep(

@@ -172,16 +172,17 @@ def plan(
     is_eligible = node is not None and daemon.may_start_on(node)
     if is_eligible and any(map(is_marked_node_lost, active)):
         # The control plane marked the pod as not ready when it lost contact with the node. The node is back,
-        # but has not yet reported its pods. The old pod probably works, so it must not be replaced out of
-        # turn because of that mark.
+        # but has not yet reported its pods. An unready old pod would be replaced at once, without waiting for
+        # the node's turn. This one probably works, so nothing is done until the node reports it.
         node_plan = DaemonNodePlan(in_update=True)
     elif is_eligible:
         has_terminating_pod = any(is_deleting(pod) and not is_finished(pod) for pod in ownership.owned)
         plan_eligible_node = _plan_with_surge if daemon.uses_surge else _plan_without_surge
         node_plan = plan_eligible_node(daemon, active, available, has_terminating_pod)
     elif node is not None and daemon.may_stay_on(node):
-        # The node gets no new pod, for example because it is not ready. The updated pod may itself have cut
-        # the node off. So if that pod is unavailable, the update must not go on to the next node.
+        # The node gets no new pod, for example because it is not ready. A pod of the new version may be the
+        # cause, say by breaking the node's network. So while such a pod is unavailable, the node counts
+        # against maxUnavailable or maxSurge, which keeps the update from spreading to further nodes.
         node_plan = DaemonNodePlan(
             in_update=any(daemon.has_created(pod) and pod not in available for pod in active)
         )

@@ -65,8 +65,8 @@ class PodSecurity(LookupPlugin[core.Pod]):
         # context variable AUTHOR says who is writing, and `is_exempt` marks the parts of Orchestra that
         # bypass admission webhooks and admission policies.
         if mirrored_hash(pod) and AUTHOR.get().is_exempt:
-            # Such a mirror pod shows the static pod of a node's ingress proxy. That proxy runs in any case,
-            # so a rejection would only hide it.
+            # This is the mirror pod of Orchestra's built-in Ingress proxy, which runs as a static pod.
+            # Rejecting the mirror pod would not stop the proxy, but only hide it from users.
             return
         namespace = await self._lookups.get(request, NAMESPACE, request.namespace)
         level = PRIVILEGED if namespace is None else level_of(namespace.metadata.labels, "enforce")
@@ -74,8 +74,8 @@ class PodSecurity(LookupPlugin[core.Pod]):
             # `run_pure_step` runs the check in a thread if the pod is large.
             if violated := await request.run_pure_step(partial(violations, pod, level)):
                 raise request.forbidden(f"violates {violated}")
-            # CONFINED is the annotation that records the enforced level. A container without an image runs on
-            # its node's file system. With this annotation, it sees only the programs and libraries there.
+            # In Orchestra a container may have no image, and run a program that is installed on the node. The
+            # annotation CONFINED makes the node hide most of its other files from such a container.
             pod.metadata.annotations[CONFINED] = level
 
 

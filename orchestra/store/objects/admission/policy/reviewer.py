@@ -3,9 +3,9 @@
 `ObjectStore` runs both. They import the CEL modules in a thread when they are first needed, so that a cluster
 without expressions never loads them.
 
-A "form" is one API group and version in which a kind is served. `Attributes` describes one request, as in
-Kubernetes' admission. Its `snapshot` has the admission configurations that apply to the request, and
-`bound_policies` extracts the policies that have bindings. `memoized` does that only once for each snapshot.
+`Attributes` describes one request, as in Kubernetes' admission. Its `snapshot` is a cached copy of the
+cluster's webhook configurations, admission policies and bindings. `snapshot.memoized(bound_policies)` returns
+the policies that have a binding, and computes them only once for each snapshot.
 """
 
 from contextlib import suppress
@@ -42,8 +42,9 @@ class PolicyReviewer(Reviewer):
         evaluation = await import_in_thread("orchestra.store.objects.admission.policy.evaluation")
         review = evaluation.PolicyReview(attributes, self._objects)
         for policy in attributes.snapshot.memoized(bound_policies):
-            # This is the form in which the policy's resource rules match the request, or None. `selectors`
-            # has its namespaceSelector and objectSelector.
+            # `form` is the API group and version in which the policy's rules match the request, or None. With
+            # `matchPolicy: Equivalent`, it may differ from the one that the client has used. `selectors` has
+            # the policy's namespaceSelector and objectSelector.
             form = policy.match.matching_form(attributes)
             if form and await policy.match.selectors.matches(attributes):
                 await review.apply(policy, form)
