@@ -44,8 +44,8 @@ class StatusReporter:
 
     def build(self, *, finished: bool = False) -> wire.PodReport:
         """Builds a report with the current status. `finished` means that a deleted pod is completely gone."""
-        # The status also has the node's IP address, and the ports on which each container listens. They can
-        # differ from the declared ones: for a pod on the node's network, the agent may choose free ports.
+        # Unlike in Kubernetes, a container's status lists its ports. A pod that shares the node's network may
+        # be assigned a free port of the node instead of its containerPort, and the status shows which one.
         facts = StatusFacts(self._context.node.address, self._network.ports)
         meta = self.pod.metadata
         self._status = status_of(self._state, self.pod, facts, self._status, self._context.clock.wall_ns())

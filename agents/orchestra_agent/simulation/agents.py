@@ -113,8 +113,8 @@ class SimulatedAgent:
         self._listed: set[str] | None = None
         # When the current session began, by the event loop's clock.
         self._session_started_at = 0.0
-        # Identifies the versions of the Services and EndpointSlices that were received, so that a new session
-        # can skip them. Its `begin` and `end` are called around applying each batch.
+        # Keeps the master's marker for the last Service and EndpointSlice updates that were fully applied. A
+        # new session sends it back, so that the master sends only what has changed since.
         self._bookmark = Bookmark()
 
     async def run(self) -> None:
@@ -198,8 +198,8 @@ class SimulatedAgent:
             match changed.WhichOneof("object"):
                 case "pod":
                     self._update_pod(changed.pod, order.removed, has_token=bool(order.token))
-                # The master sends this in a snapshot in place of the pods, if it knows that the agent's are
-                # current. `manifests` has the serialized Pod of each pod on this node, by uid.
+                # In a snapshot, this means "keep all pods that you have", so that the master need not send
+                # them again. `manifests` has the serialized Pod of each pod on this node, by uid.
                 case "keeps_pods" if self._listed is not None:
                     self._listed.update(self.pods.manifests)
                 case "node_network" if changed.node_network.name == self.name:
@@ -284,13 +284,16 @@ class SimulatedAgent:
         return self.load(pod, container)
 
     def handle_idle_query(self, query: wire.IdleQuery) -> None:
-        """Answers the leader's scale-to-zero query: no Service has been used since the session began."""
+        """Reports for how long Services have had no traffic here, so that idle ones can be scaled to zero.
+
+        A simulated node has no traffic, so the answer is always the age of the session.
+        """
         idle_ms = int((asyncio.get_running_loop().time() - self._session_started_at) * 1000)
         self.session.outbox.report_idle(query.id, dict.fromkeys(query.services, idle_ms))
 
     def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
         """Answers the leader's requests for usage readings. Other requests, such as for logs, time out."""
-        # `measure` is a request for usage data, and READINGS selects the data for the masters' usage history.
+        # The leader requests READINGS to record the pods' CPU and memory usage for the dashboard's history.
         if order.measure.detail == metrics.READINGS:
             stub.PushUsage(
                 wire.UsageReport(id=order.measure.id, readings=self._readings()),

@@ -15,13 +15,14 @@ of the scheduler. Its parts, as this module uses them:
   `preemption` is a sentence on whether preemption would help it.
 - `answer.nodes` has each node's reasons for rejecting that pod, or its scores by plugin. The nodes that fit
   come first, by descending score. The "nearest" node comes closest to fitting. Nodes with the same sorts of
-  reasons, or the same scores, have the same `similarity_key`. For a DaemonSet, `answer.others` are the nodes
-  that do not fit its pod template and get no pod, unless they are in `answer.nodes`.
+  reasons, or the same scores, have the same `similarity_key`.
+- For a DaemonSet, `answer.nodes` has only the node that `answer.pod` is meant for. `answer.others` are the
+  remaining nodes that get no pod, because the pod template does not fit them.
 - A reason has a category (`kind`), the resource, taint or label that it is about (`key`), and the `pods` that
   cause it. For a resource, it has the amount that the pod requests (`asked`) and the amount that is `free`.
-- `answer.uses` has an entry for each resource that the nearest nodes lack. `amount` is the highest usage
-  among the object's running pods, and `pods` is how many were measured. `is_peak` means that the amount is
-  the maximum since they started, and not just the current usage.
+- `answer.uses` has the measured usage of the object's running pods, for each resource (such as "cpu") of
+  which a nearest node has too little. `amount` is the highest usage among those pods, and `pods` is how many
+  were measured. `is_peak` means that it is the maximum since they started, and not just the current usage.
 - `answer.advice` has the alternative sets of changes that would help. The `outcome.placed` of each is the
   number of the object's pods that have a node after those changes. `answer.is_cut_short` means that the
   search for advice stopped at its work limit.
@@ -89,7 +90,7 @@ def short_lines(result: SchedulingResult, namespace: str) -> list[str]:
         lines += [f"  {sentence}", *(f"    {command}" for command in commands)]
     metadata = result.asked.metadata
     namespace_flags = ["-n", metadata.namespace] if metadata.namespace != namespace else []
-    # `subject.flags` are the flags with which the user has chosen the cluster.
+    # `subject.flags` repeats the user's command-line flags that select a cluster, such as --context.
     where = [*namespace_flags, *answer.subject.flags]
     return [*lines, f"  See: {shlex.join(['orchestra', 'why', target_of(result.asked), *where])}"]
 
@@ -209,7 +210,7 @@ def _permission_lines(result: SchedulingResult) -> list[str]:
     lines = []
     if message:
         lines.append(f"The scheduler reports: {message}")
-    # The real scheduler's Event about the nearest node.
+    # The message of an Event in which the cluster's scheduler has named the node closest to fitting the pod.
     if result.event:
         lines.append(result.event)
     lines.append(f"You may not list {hidden}. The whole answer and its advice need that.")

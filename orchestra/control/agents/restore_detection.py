@@ -2,9 +2,11 @@
 
 A restored store gets a new cluster id. Each new leader (the master that runs the controllers) calls
 `last_restore_ns`, which compares the current cluster id with the id recorded under a key in the store. If
-they differ, it marks all pods as not ready until their nodes report them again. Agents (the node daemons)
-that connect shortly afterwards are notified of the restore. For a short time, they then keep the endpoints
-and pods that they had before the restore, so that the outdated store does not interrupt Services.
+they differ, it marks all pods as not ready until their nodes report them again.
+
+Agents (the node daemons) that connect shortly afterwards are notified of the restore. The restored store may
+lack the pods that now serve a Service. So for a grace period, a notified agent keeps such pods running, and
+keeps using the EndpointSlices that it had before the restore.
 """
 
 import asyncio
@@ -46,8 +48,7 @@ _PODS_PER_BATCH: Final = 256
 def restore_updates(restored_ns: int | None, now_ns: int) -> dict[Hashable, bytes]:
     """Returns the encoded update that notifies an agent of a recent restore, or nothing if there was none.
 
-    The result's key identifies the update among those that wait to be sent to the agent. Both arguments are
-    wall times.
+    The result has at most one entry, under the fixed key "restored". Both arguments are wall times.
     """
     if restored_ns is None:
         return {}
@@ -83,8 +84,8 @@ async def last_restore_ns(
             await _mark_pods_not_ready(objects, informers)
         restored_ns = objects.clock.wall_ns()
     put = Put(_KEY, f"{cluster} {restored_ns or ''}".encode())
-    # A full store must not keep agents from being served. The next leader then finds the same id missing or
-    # outdated, and repeats the steps above.
+    # If the store is out of space, the id is not recorded, but agents must still be served. The next leader
+    # then repeats the steps above.
     with contextlib.suppress(NoSpace):
         if not (await objects.store.txn(Txn(guards, [put]))).succeeded:
             raise StoreUnavailable("another master leads")
@@ -139,8 +140,7 @@ async def _mark_pods_not_ready(objects: ObjectStore, informers: Informers) -> No
             outdated.discard(key)
         changed.set()
 
-    # "In slices" is unrelated to EndpointSlices: the call yields to the event loop while it replays the
-    # cache.
+    # This calls `slice_changed` for each cached EndpointSlice before it returns, and later for each change.
     unsubscribe = await informers.of(ENDPOINT_SLICE).subscribe_in_slices(slice_changed)
     try:
         with contextlib.suppress(TimeoutError):

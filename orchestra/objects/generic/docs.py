@@ -73,7 +73,8 @@ _COMMON_FIELDS = {
 def field_doc(kind: Kind | Resource | None, message: str, field: str) -> str:
     """Returns the description of a message's field in objects of a kind, or "" if there is none.
 
-    Without a kind, only the shared descriptions are searched. The message "" stands for any whole object.
+    Without a kind, only the shared descriptions are searched. To describe a top-level field that objects of
+    all kinds have, such as apiVersion, pass "" as the message.
     """
     for docs in _docs_of(kind):
         if found := docs.get(message, {}).get(field):

@@ -27,9 +27,9 @@ class PolicyLoader:
     """Tracks the node's pods, and passes them and the master's updates to the Enforcer once there is one."""
 
     def __init__(self) -> None:
-        # The creator of this object sets these callbacks before `open`. `save` takes a function that encodes
-        # the policies to persist, `record` records an Event about a pod, and `changed` is called when `error`
-        # has changed.
+        # The creator of this object sets these callbacks before `open`. `save(encode)` queues a write of the
+        # policies to disk, which calls `encode()` for the bytes. `record` records an Event about a pod, and
+        # `changed` is called when `error` has changed.
         self.save: Callable[[Callable[[], bytes]], None] = lambda _: None
         self.record: Callable[[core.Pod, RecordEvent], None] = lambda _pod, _event: None
         self.changed: Callable[[], None] = lambda: None
@@ -136,7 +136,8 @@ class PolicyLoader:
         """Returns once a pod's policies are in force. Raises: OSError, with the reason.
 
         `was_selected` means that policies selected the pod before the agent's restart. If none selects it
-        now, those policies may not have been saved, so this raises until a master has sent its snapshot.
+        now, the agent may have stopped before it wrote them to disk. The pod must not start unprotected, so
+        this then raises until a master has sent all policies again.
         """
         if not self._is_synced and (self._is_lost or (was_selected and not self.selects(uid))):
             raise OSError("the pod waits for a master, because the node has lost its network policies")
@@ -167,5 +168,6 @@ class PolicyLoader:
             return 0
         if address is None or self._layout is None:
             return None
-        # A pod whose address is outside the node's CIDRs is about to fail.
+        # `pod_number_of` returns 0 for an address outside the node's pod CIDR. Here, 0 would mean the node's
+        # network, so such an address counts as unknown.
         return pod_number_of(self._layout, address) or None

@@ -21,7 +21,7 @@ CERTIFICATE_HOSTS_MAX: Final = 100
 # For how many hosts one object may request certificates. The controller writes the status of all those
 # certificates into one annotation of the object, where it has to fit.
 OBJECT_HOSTS_MAX: Final = 200
-# How many host names of an object are read. Orchestra serves no object that has more.
+# The most host names that are collected from one object into `named_hosts`.
 _NAMED_MAX: Final = 10_000
 # A rough match for an IPv4 or IPv6 address.
 _ADDRESS: Final = re.compile(r"[0-9.]+|.*:.*")
@@ -32,8 +32,8 @@ _PROBLEMS_MAX: Final = 3
 class DesiredCertificates:
     """The certificates that one Ingress or Gateway requests."""
 
-    # All hosts that the object names, even if it requests no certificate. Only one namespace gets
-    # certificates for a host, normally the first that has named it.
+    # All hosts that the object names, even if it requests no certificate. `requesters.py` uses them to decide
+    # which namespace owns each host. Other namespaces get no certificate for that host.
     named_hosts: set[str] = field(default_factory=set)
     # AUTO, ACME or CLUSTER. It is "" if the object requests nothing.
     issuer: str = ""
@@ -78,7 +78,7 @@ def _add_secret(desired: DesiredCertificates, where: str, secret: str, hosts: Se
 
 def _finish(desired: DesiredCertificates, missing: str) -> DesiredCertificates:
     """Enforces the limit of hosts. `missing` is the explanation for an object that names no Secret."""
-    # This is false if `named_hosts` was cut at its limit.
+    # This is false if a requested host is missing from `named_hosts`, which was cut off at _NAMED_MAX.
     is_named = all(hosts <= desired.named_hosts for hosts in desired.secrets.values())
     if not is_named or sum(map(len, desired.secrets.values())) > OBJECT_HOSTS_MAX:
         desired.secrets.clear()

@@ -49,7 +49,7 @@ class ShareTaken:
         sizes = candidates.view.node_index.partition("size", _rounded_size)
         if len(sizes) <= 1:
             return {}
-        # The `scored_` requests have a default amount for a pod without requests.
+        # The pod's requests. For scoring, a missing request counts as 100m of cpu or 200Mi of memory.
         cpu = candidates.shape.scored_cpu_millis
         memory = candidates.shape.scored_memory_bytes
         scores: NodesByValue = {}

@@ -1,10 +1,11 @@
 """Kubernetes' cost formulas for CEL, shared by the compile-time estimate and by the evaluation.
 
-It also has two wrappers that turn a parser into a CEL function and charge its time as "work", which is our
-own measure for what Kubernetes' costs leave out (see `cel/budget.py`).
+Kubernetes assigns almost no cost to some slow operations, such as parsing a URL. So Orchestra also limits a
+second counter, called "work" (see `cel/budget.py`). The two wrappers at the end turn a parser into a CEL
+function that counts each call as work.
 
-A Function implements a CEL function. It takes the CEL arguments after an EvalRun, which is the state of one
-evaluation, including the cost and the work that it may still spend.
+A Function implements a CEL function, and is called as `function(run, *cel_arguments)`. `run` is an EvalRun:
+the state of one evaluation, including the cost and the work that it may still spend.
 """
 
 from collections.abc import Callable, Sized
@@ -19,7 +20,7 @@ from orchestra.objects.cel.library.overloads import Function
 LIST_COST: Final = 10
 MAP_COST: Final = 30
 CHECK_COST: Final = 350_000
-# The work of parsing a URL, an address or a time, which has almost no cost in Kubernetes.
+# The work of parsing a URL, an address or a time.
 PARSING_WORK: Final = 20
 
 

@@ -1,7 +1,7 @@
 """Validates the schemas of a CustomResourceDefinition when it is written.
 
-The validation of the definition calls `check_schemas`, which runs these stages for each version: `structure`
-(with `keywords`) checks that the schema is structural, `defaults` checks its default values, and `costs`
+The validation of the definition calls `check_schemas`, which runs three stages for each version.
+`structure.py` checks that the schema is structural, `defaults.py` checks its default values, and `costs.py`
 compiles its CEL rules and checks their estimated cost. A `node` is a compiled schema. The work is limited by
 a budget of "steps", each of which is about a microsecond of CPU time (see `work_limit.py`).
 """
@@ -60,9 +60,9 @@ def check_schemas(errors: FieldErrors, versions: Iterable[Version], stored: Iter
             ):
                 root = compile_node(props)
                 roots.append(root)
-                # `has_rules` says that the schema has CEL rules. `errors.compiles` is False when a client
-                # checks a manifest before sending it, and a client may also lack the Python packages for CEL
-                # and for RE2 patterns. The checks that need them are then left to the server.
+                # A client also runs this code, to check a manifest before sending it. It sets
+                # `errors.compiles` to False, which means "do not compile CEL rules" (`has_rules`). It may
+                # also lack the packages for CEL and RE2. The server runs the checks that a client skips.
                 if not root.has_rules or (errors.compiles and is_installed("cel_expr_python")):
                     _check_defaults_and_rules(errors, root, schema_path, budget)
                 _check_selectable_fields(errors, version, root, f"{path}.selectableFields")

@@ -99,7 +99,8 @@ def calling_author(gate: Gate, store: EncryptedStore) -> Author:
     caller = CALLER.get()
 
     def annotate(key: str, value: str, quoted_kind: Kind | None) -> None:
-        # `quoted_kind` is set if the value may contain data from an object of that kind.
+        # An annotation can reveal part of an object, as a webhook's patch of a Secret does. `quoted_kind` is
+        # then that object's kind, and the annotation is dropped unless such objects may be logged in full.
         if quoted_kind is None or _audits_objects(gate, store, quoted_kind):
             caller.add_audit_annotation(key, value)
 
@@ -149,9 +150,10 @@ class NodeRestriction(_CallerPlugin):
     subresources = None
 
     async def mutate(self, request: Request) -> None:
-        """Checks in the mutating phase, because a write that changes nothing skips `admit`.
+        """Checks a node's write, without mutating the object.
 
-        Such a write would still return the object to the node.
+        The check cannot be in `admit`, which is skipped for an update that changes nothing. The response to
+        such an update contains the object, so a node could use it to read objects that are not its own.
         """
         node = CALLER.get().user.node
         if not node:
@@ -173,7 +175,7 @@ class NodeRestriction(_CallerPlugin):
                 raise request.forbidden(f"node {node} UID mismatch: expected {expected} got {given}")
 
     async def mutate_again(self, request: Request) -> None:
-        """Does nothing when mutation is repeated after webhooks: the node did not make their changes."""
+        """Skips a second check after a webhook's patch, since the webhook's changes are not the node's."""
 
 
 class RightToCreate(_CallerPlugin):
@@ -261,15 +263,15 @@ class NoEscalation(_CallerPlugin):
         new = request.obj
         roles: Kind[Any] = BY_NAME[new.roleRef.kind]
         name = new.roleRef.name
-        # If this returns False, it has also brought the caches up to date, for the lookup of the role below.
+        # Before `allows` returns False, it waits until the RBAC caches are current. `role_of` relies on that.
         if await self._gate.allows(
             user, Attributes("bind", roles.group, roles.plural, new.metadata.namespace, name)
         ):
             return
         role = self._gate.authorizer.role_of(new)
         if role is None and request.dry_run:
-            # The same dry run may also create the role, which is then not stored. The client sends such
-            # "planned" objects along with the request.
+            # In a dry run of several manifests, the role may be among them, and so was never stored. The
+            # client therefore attaches the objects that it would create first ("planned") to the request.
             role = request.write_options.planned_object(
                 roles, new.metadata.namespace if roles.namespaced else "", name
             )

@@ -1,8 +1,8 @@
 """Lists and watches custom objects in the version that the client asks for.
 
-`ObjectStore` calls this module. The parameter `form` is the requested
-`orchestra.objects.custom.CustomVersion`. Objects are converted to it before a field selector is applied to
-their content, because each version declares its own selectableFields.
+`ObjectStore` calls this module. The parameter `form` is the requested API version of the custom resource,
+such as v1beta1, as a `CustomVersion`. Objects are converted to that version before a field selector is
+applied to their content, because each version declares its own selectableFields.
 
 `form.can_serve_unchanged(value)` tells whether stored bytes are already in that version, pruned and
 defaulted. Such objects are sent without being parsed. `form.stored` is the kind under which the objects of

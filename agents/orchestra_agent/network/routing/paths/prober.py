@@ -1,8 +1,8 @@
 """Sends series of ICMP probes to other nodes and counts the replies, and replies to other nodes' probes.
 
 `checks.py` decides when to probe which path. A path leads from this node to one pod CIDR of another node. The
-other node's gateway is its own address in that CIDR, and `path.address` is its InternalIP. `path.mtu` is the
-MTU of the device through which the packets leave. These kinds of probes (see `probes.py`) are used here:
+"gateway" is the address that the other node itself has in that CIDR, and `path.address` is that node's
+InternalIP. `path.mtu` is the MTU of the device through which the packets leave. The kinds of probes are:
 
 - AGENT_PING goes to the gateway along this node's routes, as pods' packets do.
 - TUNNEL_PING goes to the gateway through the VXLAN tunnel, regardless of the routes.

@@ -1,17 +1,18 @@
 """Decides what a container sees at /sys/fs/cgroup, and mounts it: its cgroup in each hierarchy.
 
 In cgroup v1 that is one directory for each hierarchy. In v2 it is the container's one cgroup, which a cgroup
-namespace also makes the root in /proc/self/cgroup. This applies to containers that run an image, and not to
-those that run on the node's own files. The code runs in the spawner, the process that starts containers for
-the agent.
+namespace also makes the root in /proc/self/cgroup. This applies only to containers whose root file system is
+an image, and not to those that use the node's file system instead. The code runs in the spawner, the process
+that starts containers for the agent (the node's daemon, like the kubelet).
 
 Every container has a cgroup in the hierarchies that enforce limits and count usage. In the others, such as
-cpuset and name=systemd, it stays in the agent's cgroup, which saves time at each start. A container gets
-"extra" cgroups in those only if it could write there, or if it must not see the agent's cgroup.
+cpuset and name=systemd, it stays in the agent's cgroup, which saves time at each start. Two sorts of
+containers get their own "extra" cgroups there too: those that are privileged or have CAP_SYS_ADMIN, which
+could otherwise change the agent's cgroup, and "confined" ones, which must not even see it. A container is
+confined if its Kubernetes namespace enforces a level of Pod Security.
 
 The "node's cgroup" is the parent of all pods' cgroups. A container's `group` is the name of its cgroup below
-that one: POD/CONTAINER. A container is "confined" if its Kubernetes namespace enforces a level of Pod
-Security.
+that one: POD/CONTAINER.
 
 Source: runc's mount of the type `cgroup`; cgroup_namespaces(7).
 """
@@ -108,10 +109,10 @@ class Hierarchies(StatePart):
         is_privileged = security["privileged"]
         is_confined = security["confined"]
         if _may_manage(security):
-            # systemd also mounts hierarchies that it is not shown, and takes over the cgroup that it is in.
+            # The container may run systemd, which mounts even the hierarchies outside `_shown`, and then
+            # manages whichever cgroup it is in. That must not be the agent's cgroup.
             self._create_extra_groups(group, self._all)
         elif is_confined:
-            # Under Pod Security, a container must not see the agent's cgroup.
             self._create_extra_groups(group, self._shown)
         is_unified = any(each.is_unified for each in self._shown)
         if is_unified and is_privileged and (host_pids or _mounts_node_cgroups(config["mounts"])):
@@ -172,9 +173,9 @@ def _may_manage(security: SecuritySettings) -> bool:
 
 
 def may_share_groups(security: SecuritySettings) -> bool:
-    """Whether a container may share its cgroup in the v1 devices controller with other containers.
+    """Whether a container may be put into a v1 devices cgroup that other containers also use.
 
-    It may if it gets no extra cgroups: it can neither write to its cgroups nor is confined.
+    The containers that get extra cgroups may not.
     """
     return not _may_manage(security) and not security["confined"]
 

@@ -183,8 +183,9 @@ def attach_mount(fd: int, mount_point: str) -> None:
 
 
 def map_ids(fd: int, user_namespace: int) -> None:
-    """Makes a mount from `clone_mount` ID-mapped: each id on the disk appears as that id of a user namespace.
+    """Makes a mount from `clone_mount` ID-mapped, with the mapping of the open namespace `user_namespace`.
 
+    A file that belongs to uid 1000 on the disk then belongs to uid 1000 for the processes in that namespace.
     If a mount below it cannot map ids, only the top mount is mapped. Source: mount_setattr(2).
     """
     attributes = struct.pack("QQQQ", _MOUNT_ATTR_IDMAP, 0, 0, user_namespace)
@@ -260,11 +261,10 @@ def mount_read_only(target: str) -> None:
 def restrict_mounts(opened: str, target: str, flag: int) -> None:
     """Adds flags such as MS_RDONLY to the mount at `target` and to all mounts below it.
 
-    `opened` is another path to the same mount, such as /proc/self/fd/N, or else `target` again. Before Linux
-    5.12, which added mount_setattr(2), each mount is remounted.
+    `opened` is the path for mount_setattr(2): `target` itself, or /proc/self/fd/N if the caller has opened
+    the mount. If that call fails, as before Linux 5.12, the mounts at and below `target` are remounted.
     """
     if not _set_attributes(opened, flag, 0, _AT_RECURSIVE):
-        # `read` parses /proc/self/mountinfo.
         for mount_point in (each.point for each in mountinfo.read()):
             if mount_point == target or mount_point.startswith(target.rstrip("/") + "/"):
                 change_mount(mount_point, add=flag)

@@ -7,17 +7,18 @@ so that a planned stop loses no data. The *replica state*, which an annotation o
 - `OWED`: the pods or their node have stopped gracefully, and the final copy is still missing.
 - `WHOLE`: no pod has run since the last replication began.
 
-In the volume's record (`Copies`), `replica` is the newest complete copy, and `replica_node` is the node that
-gets the next one. A *chore* is clean-up that a node does later, and a *task* is a move, snapshot, restore or
-the like. The volume's *group* consists of all volumes that share pods with it. A node is *leaving* if its
-agent has announced that it is stopping. A node is *ruled out* if the group's pods cannot run there because of
-a selector, a taint, or the node affinity of another volume that they use. PROVIDED is the annotation that is
-set once the volume has been created on its node.
+The volume's *record* (`Copies`) is JSON in another annotation. Its `replica` is the newest complete copy, and
+`replica_node` is the node that gets the next one. Its `chores` are files that nodes have yet to clean up, and
+its `task` is a running operation such as a move, snapshot or restore. The volume's *group* consists of all
+volumes that share pods with it. A node is *leaving* if its agent has announced that it is stopping. A node is
+*ruled out* if the group's pods cannot run there because of a selector, a taint, or the node affinity of
+another volume that they use. The annotation PROVIDED is set once the volume has been created on its node.
 
 `observed` is everything that is known about one volume. Its `node` is the node with the volume's data, and
 its `parameters` are those of the StorageClass. `replication_begun_ns` and `replicated_ns` are when the last
 successful replication began and ended, and `pod_ended_ns` is when a pod of the volume last ended or its data
-was replaced. These three are None until this master has seen that happen while running the controllers.
+was replaced. These three times are kept only in memory, so they are None when another master (control plane
+server) has just taken over the controllers.
 
 A step writes the record (`Write`), has agents run commands (`RunJob`), or waits for a change or until a given
 time (`Wait`).
@@ -60,7 +61,8 @@ def _pods_on_node(observed: VolumeObserved) -> list[core.Pod]:
 def _is_stopping(observed: VolumeObserved) -> bool:
     """Whether the volume's pods, or the node that they run on, are being stopped gracefully."""
     users = _pods_on_node(observed)
-    # A node that has not connected since all masters were shut down gracefully was probably shut down too.
+    # The second condition means that the whole control plane was shut down gracefully, and that the node has
+    # not connected since it restarted. The node was then probably shut down with it, and has not crashed.
     if observed.is_leaving(observed.node) or observed.is_absent_after_planned_stop:
         return bool(users)
     return observed.is_connected(observed.node) and any(map(is_deleting, users))
@@ -154,7 +156,7 @@ def _place_replica(observed: VolumeObserved, copies: Copies) -> CopyStep | None:
         return _switch_node(copies, chosen)
     lost_ns = observed.lost_since_ns(node) if node else None
     if lost_ns is not None:
-        # Normally the replica stays on a lost node for as long as a failover would wait for that node.
+        # Normally, keep the disconnected node until it counts as dead, which takes as long as for a failover.
         until_ns = observed.dead_at_ns(lost_ns)
         if replica_state(observed) == OWED and not _pods_on_node(observed):
             # A node drain or a shutdown may be waiting for this final copy, so choose another node soon.
@@ -195,12 +197,14 @@ def _best_node(observed: VolumeObserved, first: VolumeObserved, full: set[str]) 
         spread = zlib.crc32(f"{name}/{first.volume.metadata.name}".encode())
         return (
             name in full,
+            # Whether the scheduler would reject the group's pods on this node.
             bool(observed.why_unschedulable(node)),
             is_new,
             zones[name] == zones.get(observed.node),
             spread,
         )
 
+    # Transient taints are those that begin with node.kubernetes.io/, such as not-ready or disk-pressure.
     fit = [
         node
         for node in nodes
