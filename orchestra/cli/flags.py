@@ -40,10 +40,11 @@ class Flag(NamedTuple):
     choices: tuple[str, ...] = ()
     # The size of a signed "int", which determines its range.
     bits: int = 32
-    # For a "list" of pairs, the text between key and value, such as "=". A configuration file of a master or
-    # an agent may write such a list as a map.
+    # The last two fields are for the flags of `orchestra master` and `orchestra agent`, which can also be set
+    # in a configuration file. There, a "list" of pairs may be written as a map: with the separator "=", the
+    # map {a: b} stands for the item "a=b".
     pair_separator: str = ""
-    # Validates a value from such a file or from an environment variable, and raises ValueError or UsageError.
+    # Validates a value from that file or from an environment variable, and raises ValueError or UsageError.
     # It must not depend on the local machine, because the file may be meant for another one.
     check: Callable[[Any], object] | None = None
 
@@ -339,6 +340,7 @@ VALIDATE = Flag(
 IMAGES = Flag(
     "images",
     "ignore: containers run their command from the node's files even if they name an image.",
+    # With "auto", containers run from their images if the node can use Linux namespaces.
     default="auto",
     choices=("auto", "ignore"),
 )
@@ -361,6 +363,7 @@ METRICS_LISTEN = Flag(
 # machine.
 NODE_LEASE = Flag(
     "node-lease",
+    # "Pods that must not run twice" are those of StatefulSets (see `objects/pods/fencing.py`).
     "How long a node may have no contact with a master before it stops the pods that must not run twice. "
     "They are replaced only after that. A cluster of more than 1,000 nodes adds up to 90 seconds.",
     type="duration",

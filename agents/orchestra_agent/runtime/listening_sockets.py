@@ -1,8 +1,10 @@
-"""The interface through which the agent's proxy for NodePort Services gets its listening sockets.
+"""The interface through which the node agent gets the listening sockets for NodePort Services.
 
-`LocalRuntime`, the agent's container runtime, implements it with sockets of the spawner, the process that
-starts the containers. The spawner outlives the agent, so its sockets stay open while the agent restarts.
-`OwnSockets` is the fallback, whose sockets belong to the agent itself.
+The agent's userspace proxy accepts connections on these sockets, and forwards them to the Services' pods.
+
+`LocalRuntime`, the agent's container runtime, implements the interface with sockets of the spawner, the
+process that starts the containers. The spawner outlives the agent, so its sockets stay open while the agent
+restarts. `OwnSockets` is the fallback, whose sockets belong to the agent itself.
 """
 
 import socket
@@ -33,4 +35,4 @@ class OwnSockets:
         return socket.create_server((host, port), family=family, backlog=BACKLOG)
 
     async def close_others(self, places: Collection[tuple[str, int]]) -> None:
-        """Does nothing: the caller holds the only descriptors, and has closed them."""
+        """Does nothing: this class keeps no copy of a socket, so listening ends when the caller closes it."""

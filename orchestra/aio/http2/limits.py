@@ -14,8 +14,8 @@ from orchestra.aio.http2.errors import ConnectionFailure, ErrorCode
 FRAME_COST: Final = 1
 # The cost of a stream that the peer cancels before its response, or that is reset for a protocol violation.
 RESET_COST: Final = 10
-# A WINDOW_UPDATE for fewer bytes than this costs FRAME_COST. Clients that send such an update for each
-# message send fewer than 10,000 a second, and so stay within the limit.
+# A WINDOW_UPDATE for fewer bytes than this costs FRAME_COST. Some ordinary clients send one after each
+# message that they receive, but fewer than 10,000 a second, which is well below `overhead_per_second`.
 SMALL_WINDOW_UPDATE_BYTES: Final = 1024
 # A DATA frame that the peer's small window forces to be shorter than this costs FRAME_COST.
 SMALL_DATA_FRAME_BYTES: Final = 256
@@ -51,9 +51,9 @@ class Http2Limits(NamedTuple):
     # The time from a connection's start to the peer's SETTINGS, and from the start of a frame or a header
     # block to its end. The largest frame takes this long at 35 kbit/s.
     unfinished_seconds_max: float = 60.0
-    # A ping that arrives within this time after the previous acknowledgment is acknowledged this much later.
-    # grpc-go and grpcio ping after each response to measure the bandwidth, and immediate acknowledgments
-    # would double the system calls of each call.
+    # How long to delay the acknowledgment of a ping, if the previous one was acknowledged less than this time
+    # ago. 0 means no delay. grpc-go and grpcio ping after each response to measure the bandwidth, and
+    # acknowledging each ping at once would double the system calls per RPC.
     ping_delay_seconds: float = 0.0
 
 

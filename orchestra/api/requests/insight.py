@@ -69,7 +69,7 @@ class Insight:
             await first_of(self._copy_history(), leader_changed())
 
     async def _copy_history(self) -> None:
-        # Repeat the last two sampling intervals, which the previous leader may not have completed.
+        # Copy the last two sampling intervals again, because the previous leader may not have completed them.
         # `series.newest` is the time of the newest sample, in seconds.
         request = pb.CopyRequest(since=max(0, self.history.series.newest - 2 * STEP_SECONDS))
         try:
@@ -148,9 +148,8 @@ class Insight:
 
 def _require_master() -> None:
     """Raises Forbidden unless a master calls on its own behalf. Users must not forge the history."""
-    # `actor` is the authenticated caller, whose name begins with MASTER_PREFIX if it is a master. `user` is
-    # the user for whom it calls, as when it forwards a request. A master's own calls have the user
-    # API_SERVER.
+    # `actor` is who sent the request, and `user` is on whose behalf. If a master forwards Alice's request,
+    # the actor is the master and the user is Alice. In a master's own calls, the user is API_SERVER.
     actor = CALLER.get().actor
     user = CALLER.get().user
     # In a cluster without access control, every caller is UNSECURED, including the masters.

@@ -106,9 +106,10 @@ class ObjectRenderer:
         if self.included == "Metadata":
             self.type = formats.metadata_type(response_format.as_version)
         else:
-            # For a custom kind, a BodyType also has the kind of its lists.
-            custom_list = "" if resource.stored.is_built_in else resource.list_kind
-            self.type = BodyType(resource.api_version, resource.kind, resource.message, custom_list)
+            list_kind = "" if resource.stored.is_built_in else resource.list_kind
+            self.type = BodyType(
+                resource.api_version, resource.kind, resource.message, custom_list_kind=list_kind
+            )
 
     @property
     def conversion_target(self) -> Resource | None:
@@ -131,10 +132,7 @@ class ObjectRenderer:
 
     @property
     def is_slow_to_render(self) -> bool:
-        """Whether rendering one object may take long, whatever its size in protobuf.
-
-        That is not so for a custom object as compact JSON, because its JSON is stored ready to send.
-        """
+        """Whether even a small object may take so long to render that `send_list` should use a thread."""
         response_format = self.response_format
         kind = self._resource.stored
         if kind is CUSTOM_RESOURCE_DEFINITION:
@@ -147,7 +145,7 @@ class ObjectRenderer:
 
     async def object_response(self, encoded: bytes, status: int = 200) -> HttpResponse:
         """Returns the response with one encoded object."""
-        # A large or complex object is converted in a thread. "encoding" names the queue for such work.
+        # A large or complex object is converted in a thread. All "encoding" jobs run one at a time.
         if estimate_work_bytes(encoded) > OFFLOAD_THRESHOLD_BYTES and (
             self.response_format.media_type != formats.PROTOBUF or self._resource.is_view
         ):

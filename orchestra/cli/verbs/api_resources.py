@@ -42,9 +42,9 @@ async def _fetch_custom_kinds(session: Session) -> Sequence[Kind]:
 def _select_resources(session: Session, custom_kinds: Sequence[Kind]) -> list[Resource | Kind]:
     """Returns the built-in and custom resources that match the flags, in the order of --sort-by."""
     options = session.options
-    # Of several versions of a resource, kubectl lists only the preferred one. A "view" is an API version that
-    # is converted from the kind in which the objects are stored (`resource.stored`), as autoscaling/v1 is
-    # from autoscaling/v2. So a view is listed only if it is in another API group than its stored kind.
+    # Like kubectl, list a resource only once in each API group. A "view" is an additional API version of the
+    # kind `resource.stored`. The view autoscaling/v1 is skipped, because autoscaling/v2 is listed. The view
+    # of Events in events.k8s.io is listed, because Events are stored in the core group.
     built_in_resources: list[Resource | Kind] = [
         resource for resource in built_in() if not resource.is_view or resource.group != resource.stored.group
     ]

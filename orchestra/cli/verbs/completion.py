@@ -197,7 +197,7 @@ async def _completions_for(session: Session, words: Sequence[str]) -> list[str]:
 def _takes_value(flag: Flag) -> bool:
     """Whether a flag requires a value.
 
-    A "level" flag (`-v`) can be repeated instead, and a flag with an `implied_value` may stand alone.
+    A flag of type "level" may stand alone (`-v`), as may one with an `implied_value` (`--dry-run`).
     """
     return flag.type not in ("bool", "level") and flag.implied_value is None
 
@@ -279,7 +279,7 @@ async def _custom_kinds(session: Session) -> Sequence[Kind]:
 
 
 async def _resolve_kind(session: Session, word: str) -> Kind | None:
-    """Returns the built-in kind that `word` names, or else the custom kind, or None."""
+    """Returns the built-in or else the custom kind that `word` names, such as `po` or `widgets`, or None."""
     return kind_named(word) or served_named(await _custom_kinds(session), word)
 
 

@@ -88,7 +88,7 @@ async def _diff(session: Session) -> int:
 
 async def _compare(session: Session) -> int:
     applier = await Applier.read(session)
-    # `read` has loaded the manifests that -f names into `objects`. These are the errors from reading them.
+    # `applier.objects` are the manifests that -f names, and `loaded.problems` the errors from reading them.
     session.warn_all(applier.loaded.problems)
     failed = bool(applier.loaded.problems)
     # For each object that would change: its file name, its live YAML and its merged YAML.

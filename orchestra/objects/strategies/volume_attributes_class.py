@@ -1,8 +1,8 @@
 """The API strategy for VolumeAttributesClass: its rules for writes, and how it is printed.
 
 A VolumeAttributesClass holds attributes, such as throughput, that can change while a volume is in use. The
-base class in `strategy.py` documents each attribute and hook of a strategy, and that module looks up
-`STRATEGY`.
+base class `Strategy` documents each attribute and hook. `strategy_of(kind)` in `strategy.py` imports this
+module and returns its `STRATEGY`.
 """
 
 from orchestra.objects import names

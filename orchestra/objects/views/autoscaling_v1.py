@@ -78,8 +78,8 @@ _STATUS_PATHS: Final[_FieldPaths] = {
 }
 # The fields of the scaling rules for one direction of `spec.behavior`.
 _RULES: Final = ("stabilizationWindowSeconds", "selectPolicy", "policies", "tolerance")
-# The keys of the annotations for other metrics, current metrics, conditions and behavior. The rest of
-# ROUND_TRIP_ANNOTATIONS are for tolerances, and are ignored. `to_stored` removes all of these annotations.
+# The keys of the annotations for other metrics, current metrics, conditions and behavior. The list also has
+# the keys scale-down-tolerance and scale-up-tolerance, which `to_stored` removes without reading them.
 _METRICS, _CURRENT, _CONDITIONS, _BEHAVIOR = ROUND_TRIP_ANNOTATIONS[:4]
 _SAME_IN_STATUS: Final = ("observedGeneration", "lastScaleTime", "currentReplicas", "desiredReplicas")
 
@@ -209,7 +209,7 @@ def _spec_of(flat_metrics: list[_Json]) -> _Json:
         for source in _SPEC_PATHS.keys() & metric.keys():
             target = metric[source].setdefault("target", {})
             if source == "object" and "averageValue" in target and target.get("value") == "0":
-                # This 0 stands for no value. Kubernetes keeps it, and then rejects its own annotation.
+                # `_flat` writes "0" for an unset value, as Kubernetes does. A target of 0 would be invalid.
                 del target["value"]
             is_total = "value" in target and (source == "external" or "averageValue" not in target)
             by_value = "Value" if is_total else "AverageValue"

@@ -72,9 +72,9 @@ class DnsServer:
 
     def _respond(self, own_address: str, tcp: bool, query: bytes, client: str) -> bytes | asyncio.Task[bytes]:
         """Returns a query's reply, a task for it if a resolver must be asked, or b"" to send nothing."""
-        # The UDP server has already checked the cache, which maps queries to replies, both without their
-        # first two bytes, the message id. A TCP query is wrapped in a tuple, so that it has another entry
-        # than the same query over UDP, whose reply may have to be shorter.
+        # `UdpServer` looks in the cache itself, so only TCP queries are looked up here. Cached queries and
+        # replies omit their first two bytes, the message id. The key is `query[2:]` for UDP and a tuple of it
+        # for TCP, because the same query may need a shorter reply over UDP.
         if tcp:
             cached = self.replies.by_query.get((query[2:],))
             if cached:

@@ -1,10 +1,10 @@
 """Keeps a node's nftables tables in sync with the cluster's Services and with hostPorts, like kube-proxy.
 
-A frontend is an address, protocol and port that clients connect to. Its owner is the Service, or the other
-part of the agent, that wants it. `KernelServices` records which owners have changed, has `Ruleset` compute
-the commands for them, and runs `nft`. It also watches netlink notifications, and rewrites the tables if
-another program changes them. `NodeNetwork` sets the layout (the node's address ranges and device names), and
-calls `sync` after each batch of updates from the control plane.
+A frontend is an address, protocol and port that clients connect to. Its owner is a Service, a pod with
+hostPorts, or another part of the agent, such as its DNS server. `KernelServices` records which owners have
+changed, has `Ruleset` compute the commands for them, and runs `nft`. It also watches netlink notifications,
+and rewrites the tables if another program changes them. `NodeNetwork` sets the layout (the node's address
+ranges and device names), and calls `sync` after each batch of updates from the control plane.
 
 A frontend's `NatTarget` says where its connections go, and which clients may connect. The `catalog` is the
 node's copy of all Services and EndpointSlices. A flow is an entry of the kernel's connection tracking. A UDP
@@ -300,18 +300,17 @@ class KernelServices:
                 self._senders.add(netlink.sender_port_id(notification))
             is_external = not self._is_committing or len(self._senders) > 1
             self._was_modified_externally |= is_external
-            # A transaction takes effect some milliseconds before nft exits, so held packets need not wait.
+            # The new rules are in effect already, so release held packets without waiting for nft to exit.
             if self._is_committing and self.holder is not None:
                 self.holder.release()
-        # `is_foreign_change` is True if the datagram's first message is about a table that no agent owns, and
-        # also for b"". Lost notifications are ignored while this agent commits, because its own large
-        # transactions cause losses. `is_external` is enough by itself, because a datagram about this node's
-        # table may be about other tables too.
+        # Report that another program has changed this node's tables (`is_external`), or a table that belongs
+        # to no agent (`is_foreign_change`). Lost notifications count as such a change, except while this
+        # agent commits: its own large transactions overflow the socket's buffer.
         is_own_loss = not notification and self._is_committing
         if is_external or (nftables.is_foreign_change(notification) and not is_own_loss):
             self.on_foreign_change()
-        # Other notifications do not wake `run`, because querying the tables just after any transaction blocks
-        # the event loop for some milliseconds, while the query's socket is being closed.
+        # Notifications about other tables do not wake `run`, which would query the kernel. Just after a
+        # transaction, closing the socket of such a query blocks the event loop for some milliseconds.
         if is_about_own_table or not notification:
             self._wake.set()
 

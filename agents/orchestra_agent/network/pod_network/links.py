@@ -56,8 +56,8 @@ class PodLinks:
     """The parts of the node's network that pods use. `NodeNetwork` creates this object and configures it."""
 
     def __init__(self, catalog: ServiceCatalog | None = None, proxy: NodePortProxy | None = None) -> None:
-        # A rootless agent's nftables rules are in a separate network namespace, and do not see the machine's
-        # traffic. Only then does the userspace proxy forward hostPorts.
+        # Normally nftables rules forward hostPorts. An agent without root has its rules in a separate network
+        # namespace, where they do not see the machine's traffic, so it uses the userspace proxy as well.
         self._proxy = proxy if netns.pod_network.is_rootless else None
         # References to running tasks, so that they are not garbage collected.
         self._proxy_syncs: set[asyncio.Task[object]] = set()
@@ -69,7 +69,8 @@ class PodLinks:
         self.pool = AddressPool()
         # Enforces NetworkPolicies.
         self.policies = PolicyLoader()
-        # Keeps hostPorts from capturing a loopback address at which a program listens on the same port.
+        # If a program on the machine listens on, say, 127.0.0.1:53 and a pod has the hostPort 53, this keeps
+        # the connections to 127.0.0.1:53 going to the program instead of the pod.
         self.loopback = LoopbackExemptions(self.rules)
         # The node's address ranges and device names. None while it has no pod network, so that new pods share
         # the node's network.
@@ -163,7 +164,8 @@ class PodLinks:
     ) -> None:
         """Forwards hostPorts to a pod. The rules take effect at the next call of `self.rules.sync`.
 
-        The `containerPort` of each port must be the port on which the container really listens.
+        Each `containerPort` in `ports` must be the port on which the container listens. That can differ from
+        the pod's spec: if two containers declare the same port, the agent assigns another to the second.
         """
         # "Extra" frontends are those that do not come from a Service.
         self.rules.set_extra_frontends(uid, lambda layout: host_port_frontends(layout, addresses, ports))
@@ -215,8 +217,9 @@ def host_port_frontends(
 ) -> dict[NatFrontend, NatTarget]:
     """Returns the frontends for the hostPorts of the pod that has these addresses.
 
-    A port without hostIP is on every address of the machine. But if the node's address (`layout.address`) is
-    on loopback, where several nodes can share the machine, such a port is only on the node's address.
+    A port without hostIP is forwarded from every address of the machine. The exception is a node whose own
+    address (`layout.address`) is a loopback address, such as 127.0.0.2. Several such nodes can run on one
+    machine, so each forwards the port only from its own address.
     """
     frontends = {}
     for port in ports:

@@ -120,7 +120,7 @@ class SiteMonitor:
             name = ObjectName.of(service)
             if (name.namespace, name.name) not in reported_services:
                 # Only the Service's own faults count: a selector that matches no pod, and a targetPort that
-                # the ready pods do not serve. Unready pods are reported for their workload.
+                # the ready pods do not serve. The overview already shows unready pods under their workload.
                 own_causes = (Cause.SELECTOR, Cause.TARGET_PORT)
                 faults = [
                     it
@@ -138,7 +138,7 @@ class SiteMonitor:
         bad: list[SiteProblem] = []
         warnings: list[SiteProblem] = []
         for namespace in sorted(found):
-            # `for_response` counts this work against the event loop's time budget for long API responses.
+            # Lets other tasks run. With `for_response`, this task does not then queue behind the controllers.
             await yield_if_due(for_response=True)
             ordered = sorted(found[namespace], key=lambda it: (it.observation.state != pb.BAD, it.subject))
             kept = problems[namespace] = ordered[:_PROBLEMS_MAX]

@@ -5,7 +5,8 @@ eviction of one pod whose replacement is expected on a better node. A move is pl
 reasons:
 
 1. The pod violates a required spread or anti-affinity rule where it is.
-2. The new node's domain has fewer matching pods for one of the pod's rules, and more for none.
+2. The pod is spread better. Each of its spread and anti-affinity rules counts the matching pods in a node's
+   topology domain. On the new node, at least one of these counts is lower, and none is higher.
 3. Those counts stay equal, and the new node has fewer "siblings" (pods of the same controller).
 4. The siblings are equal too, and the new node is clearly less loaded.
 
@@ -75,9 +76,10 @@ class Move:
 
 
 def rebooting_node(nodes: Iterable[core.Node]) -> str:
-    """Returns the name of a node that Orchestra is draining for a reboot, rebooting or waiting for, or "".
+    """Returns the name of a node that Orchestra is rebooting, or "".
 
-    Rebalancing pauses during a reboot, because the reboot moves pods too.
+    A reboot lasts from the node's drain until the evicted workloads are ready again. Rebalancing pauses
+    during that time, because the reboot moves pods too.
     """
     for node in nodes:
         reboot = reboot_of(node)
@@ -111,7 +113,8 @@ def plan_moves(
         yield None
     for pod in pods:
         if pod.status.phase not in FINISHED:
-            # `first_of` returns the name of a NetworkPolicy that selects the pod, or "".
+            # A pod that a NetworkPolicy selects needs a node that can enforce policies. So the shape includes
+            # the name of the first such policy, or "".
             shape = shape_of(pod, selections.first_of(pod))
             view.place(pod.metadata.uid, pod.spec.nodeName, shape)
             owned.setdefault(shape.owner, []).append(pod.SerializeToString())
@@ -177,7 +180,7 @@ def _placed_shape(view: ClusterView, pod: core.Pod) -> PodShape:
 
 
 class _Crowding(NamedTuple):
-    """How crowded a node would be for one more pod. That pod counts only in the load."""
+    """How crowded a node is for a new pod. `load` includes that pod, and the two counts do not."""
 
     # For each of the pod's spread and anti-affinity rules, the other matching pods in the node's domain.
     rule_counts: tuple[int, ...]
@@ -200,8 +203,8 @@ def _rule_counters(view: ClusterView, shape: PodShape) -> list[DomainCounter]:
         for term in shape.rules.terms
         if term.weight < 0
     ]
-    # By default, siblings are spread over the zones, unless the pod has a rule that might prefer a zone.
-    # EACH_ZONE counts them by zone, with one more domain for the nodes that have none.
+    # Siblings are also spread over the zones, unless the pod has a spread constraint, a preferred node
+    # affinity or a pod affinity. EACH_ZONE counts them by zone, with one more domain for nodes without one.
     return [*found, sibling_counter(view, shape, EACH_ZONE)] if spreads_by_zone(view, shape) else found
 
 
@@ -228,12 +231,13 @@ def _is_better(new: _Crowding, old: _Crowding) -> bool:
 
 
 def _best_move(cycle: SchedulingCycle, owner: "ScalableObject", pods: Sequence[core.Pod]) -> Move | None:
-    # The youngest pod is the best guess for the replacement. Pods of another shape, as after a resize, stay.
+    # A replacement is assumed to have the shape of the youngest pod. Pods of another shape, such as those
+    # that were resized in place, are not moved.
     by_age = sorted(pods, key=lambda pod: (pod.metadata.creationTimestamp.seconds, pod.metadata.name))
     view = cycle.view
     shape = _placed_shape(cycle.view, by_age[-1])
     sources = {view.nodes[p.spec.nodeName]: p for p in by_age if view.placed_shape(p.metadata.uid) == shape}
-    # The pods are still in the view here, so each source's numbers include its pod. They serve only to rank.
+    # These numbers include the pod to be moved, which is still in the view. They only order the nodes.
     sort_keys = {
         node: (sum(each.rule_counts), each.siblings, each.load)
         for node, each in zip(sources, _crowding_on(view, shape, sources), strict=True)
@@ -259,8 +263,8 @@ def _move_from(
     view.release(uid)
     once_gone = cycle.best_nodes(shape)
     rejections = cycle.rejection_reasons(shape, source)
-    # The rules that the pod violates where it is. An exclusion has the `nodes` that one required affinity,
-    # anti-affinity or spread rule forbids for the pod. It is "resolvable" if evictions may lift it.
+    # The required anti-affinity and maxSkew rules that the pod violates where it is. An exclusion has the
+    # `nodes` that one rule forbids for the pod, and `is_resolvable` is true only for these two kinds of rule.
     broken = [
         exclusion.reason
         for exclusion in cycle.exclusions(shape)

@@ -57,11 +57,10 @@ class LostNodes:
         return names
 
     def eviction_at_ns(self, name: str, since_ns: int, interval_ns: int) -> int | None:
-        """Returns when a lost node's pods may be evicted while most nodes are lost. None if it is not lost.
+        """Returns when a lost node's pods may be evicted during a mass outage. None if the node is not lost.
 
-        `since_ns` is since when most nodes have been lost. From then on, the pods of one node are evicted per
-        interval, the earliest loss first. The first node waits for a whole interval too, because all nodes
-        may return.
+        In a mass outage, which began at `since_ns`, most nodes are lost. The likely cause is the network or
+        the control plane, so eviction is slow: one node at the end of each interval, the earliest loss first.
         """
         at_ns = self._lost_at_ns.get(name)
         if at_ns is None:

@@ -95,7 +95,7 @@ class _Planner:
     def sync_new(self, *, create: bool) -> None:
         """Annotates the new ReplicaSet. If there is none and `create` is set, it plans its creation.
 
-        The annotations are the Deployment's own, and the next revision number.
+        The ReplicaSet gets a copy of the Deployment's annotations, and the next revision number.
         """
         deployment = self.deployment
         revision = deployment_revisions.max_revision(draft.original for draft in self.old) + 1
@@ -107,19 +107,15 @@ class _Planner:
             self._copy_revision_number(changed)
             if deployment_status.condition(self.draft_status, deployment_status.PROGRESSING) is None:
                 message = f'Found new replica set "{self.new.name}"'
-                # The reason is FoundNewReplicaSet here, and NewReplicaSetCreated below.
                 self._set_progressing(deployment_status.NEW_FOUND, message)
             return
         if not create:
             return
-        # `new_size` is how many replicas the new ReplicaSet may have now. It gets None for that ReplicaSet's
-        # draft, because there is none yet.
-        new = deployment_revisions.new_set(
-            deployment, deployment_scaling.new_size(deployment, self.drafts, None)
-        )
+        size = deployment_scaling.new_size(deployment, self.drafts, new=None)
+        new = deployment_revisions.new_set(deployment, size)
         deployment_revisions.annotate_new(deployment, new, revision, exists=False)
         replicas = wanted_replicas(deployment)
-        # The annotations desired-replicas and max-replicas record the Deployment's size at this scaling.
+        # The ReplicaSet's annotations record the Deployment's spec.replicas, without and with maxSurge.
         deployment_revisions.annotate_sizes(
             new, replicas, replicas + deployment_scaling.max_surge(deployment)
         )

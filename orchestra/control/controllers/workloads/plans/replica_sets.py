@@ -50,7 +50,10 @@ CLOCK_SKEW_NS_MAX = 2_000_000_000
 
 
 class UniformPodCounts(NamedTuple):
-    """The counts of an owner's active pods, which all have the labels of `sample`."""
+    """A summary of an owner's active pods, which saves reading each pod if they all have the same labels.
+
+    `sample` is any one of the owner's pods, and supplies these labels.
+    """
 
     sample: core.Pod
     active: int
@@ -80,7 +83,8 @@ class ReplicasObserved:
     # The number of active pods of all ReplicaSets of the owner's Deployment, by node. With None, only the
     # owner's own pods are counted. Surplus pods are deleted from crowded nodes first.
     related_by_node: Mapping[str, int] | None = None
-    # How many replacements have to wait, because pods ended soon after their creation (see `backoff`).
+    # How many missing pods must not be created yet. This is a back-off after pods that ended soon after their
+    # creation, for example because their node rejected them.
     held: int = 0
     # If set, these counts stand for the active pods, which `pods` then omits. See `needs_only_counts`.
     uniform_counts: UniformPodCounts | None = None
@@ -172,8 +176,8 @@ def plan_in_steps(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan
         available_times.append(next_available_at(active[batch_start:], min_ready_seconds, now_ns))
     missing = 0 if deleting else wanted - counts.replicas
     held = min(observed.held, max(0, missing))
-    # `is_fenced` means that a pod must never run at the same time as its replacement. While terminating it
-    # may still run, so it is replaced only once it is gone.
+    # A pod is fenced if its annotation orchestra.dev/at-most-one forbids that it and its replacement run at
+    # the same time. So a fenced pod is not replaced while it is terminating.
     create = min(max(0, missing - held - sum(is_fenced(pod) for pod in terminating)), PODS_PER_RECONCILE_MAX)
     return ReplicasPlan(
         PodActions(
