@@ -78,8 +78,9 @@ class Http2Connection:
         self.sender = Sender(client, limits, memory, self._overhead)
         self.control = ControlFrames(client, limits, self.sender, self._overhead, may_stall)
         self.streams = self.sender.streams
-        # The highest stream ID that the peer has skipped when it opened a later stream.
-        self._highest_skipped_id = 0
+        # The stream IDs that the peer skipped the last time that it skipped any. Earlier gaps are forgotten,
+        # and their IDs then count as closed streams.
+        self._skipped_ids = range(0)
         # The connection error, once there is one. All later input is ignored.
         self.failure: ConnectionFailure | None = None
         self._decoder = HpackDecoder(limits.header_list_bytes_max, limits.header_fields_max)
@@ -257,7 +258,7 @@ class Http2Connection:
         A frame that was in flight when this side reset its stream must be ignored. There is no table of reset
         streams, so frames are ignored for all closed streams up to the highest ID that was reset.
         """
-        if self.control.is_idle(id) or id <= self._highest_skipped_id:
+        if self.control.is_idle(id) or id in self._skipped_ids:
             raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, f"{what} on idle stream {id}")
         if id in self.streams:
             raise StreamFailure(ErrorCode.STREAM_CLOSED, f"{what} after the stream's end")
@@ -392,7 +393,7 @@ class Http2Connection:
         if not id & 1:
             raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, f"a client opened the even stream {id}")
         if id > self.control.last_peer_stream_id + 2:
-            self._highest_skipped_id = id - 2
+            self._skipped_ids = range(self.control.last_peer_stream_id + 1, id)
         self.control.last_peer_stream_id = id
         if self.control.refuses_new_streams or len(self.streams) >= self._limits.streams_max:
             raise StreamFailure(ErrorCode.REFUSED_STREAM, "no more streams are accepted")

@@ -231,6 +231,15 @@ def test_a_refused_streams_body_is_ignored() -> None:
     assert kinds(connection.receive(data(1, b"x"), NOW)) == [DATA]
 
 
+def test_a_refused_streams_body_is_ignored_after_the_client_has_skipped_an_id() -> None:
+    connection = server(streams_max=1)
+    begun(connection)
+    assert ending(connection, headers(3)) == ("stream", ErrorCode.REFUSED_STREAM)
+    assert ending(connection, headers(7)) == ("stream", ErrorCode.REFUSED_STREAM)
+    assert ending(connection, data(3, b"late")) is None
+    assert ending(connection, data(5, b"never opened")) == ("connection", PROTOCOL)
+
+
 def test_interim_responses_are_no_responses() -> None:
     """§8.1."""
     connection = client()
