@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from orchestra.base.errors import Violation
 from orchestra.objects import names
+from orchestra.objects.quantity import parse_quantity
 from orchestra.objects.validation.metadata import validate_label_selector
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.volumes import CLASS_ANNOTATION
@@ -33,6 +34,7 @@ def validate_claim_spec(errors: FieldErrors, spec: core.PersistentVolumeClaimSpe
         errors.required(f"{path}.resources[storage]")
     else:
         validate_positive(errors, f"{path}.resources[storage]", spec.resources.requests["storage"].string)
+    _validate_other_amounts(errors.lenient, spec.resources, f"{path}.resources")
     validate_class_name(errors, f"{path}.storageClassName", spec.storageClassName)
     validate_class_name(errors, f"{path}.volumeAttributesClassName", spec.volumeAttributesClassName)
     errors.one_of_if_set(path, spec, "volumeMode", VOLUME_MODES)
@@ -81,6 +83,23 @@ def class_annotation_warnings(metadata: meta.ObjectMeta) -> Iterator[Violation]:
     if CLASS_ANNOTATION in metadata.annotations:
         message = 'deprecated since v1.8; use "storageClassName" attribute instead'
         yield Violation(f"metadata.annotations[{CLASS_ANNOTATION}]", message)
+
+
+def _validate_other_amounts(
+    errors: FieldErrors, resources: core.VolumeResourceRequirements, path: str
+) -> None:
+    """Checks the syntax of a claim's limits, and of its requests other than `storage`.
+
+    Kubernetes checks this while it decodes JSON, but a gRPC client can send any text as a quantity.
+    """
+    for field, amounts in (("limits", resources.limits), ("requests", resources.requests)):
+        for name in sorted(amounts):
+            if (field, name) == ("requests", "storage"):
+                continue
+            try:
+                parse_quantity(amounts[name].string)
+            except ValueError as problem:
+                errors.invalid(f"{path}.{field}[{name}]", amounts[name].string, str(problem))
 
 
 def validate_positive(errors: FieldErrors, path: str, text: str) -> None:

@@ -194,6 +194,18 @@ def test_bound_claim_can_grow() -> None:
     assert found.path == "spec.resources.requests.storage"
 
 
+@pytest.mark.parametrize(("field", "resource"), [("limits", "storage"), ("requests", "example.com/iops")])
+def test_every_amount_of_a_claim_is_a_quantity(field: str, resource: str) -> None:
+    """A gRPC client can send any text. In JSON, the decoder rejects it."""
+    claim = made("claim")
+    amount = getattr(claim.spec.resources, field)[resource]
+    amount.string = "plenty"
+    assert [found.path for found in validate_create(claim)] == [f"spec.resources.{field}[{resource}]"]
+    # Kubernetes checks only the syntax of these.
+    amount.string = "-1"
+    assert validate_create(claim) == []
+
+
 def test_reserved_claim_needs_an_allocation() -> None:
     old, new = made("request"), made("request")
     new.status.reservedFor.add(resource="pods", name="a", uid="u")
