@@ -82,6 +82,18 @@ def _action(profile: dict[str, Any], action_key: str, errno_key: str) -> int:
     return _ACTIONS[name] | (errno.EPERM if number is None else int(number))
 
 
+def _add_architecture(library: ctypes.CDLL, context: ctypes.c_void_p, name: str) -> None:
+    """Adds an architecture, such as 32-bit x86, to a filter. A filter kills the programs of all others."""
+    library.seccomp_arch_resolve_name.restype = ctypes.c_uint32
+    architecture = library.seccomp_arch_resolve_name(name.removeprefix("SCMP_ARCH_").lower().encode())
+    if not architecture:
+        raise ValueError(f"the architecture {name} is unknown")
+    error = library.seccomp_arch_add(context, ctypes.c_uint32(architecture))
+    # A new filter already has the machine's own architecture.
+    if error and error != -errno.EEXIST:
+        raise OSError(-error, f"{name}: {os.strerror(-error)}")
+
+
 def _compile(profile: dict[str, Any]) -> bytes:
     try:
         library = ctypes.CDLL(_LIBRARY, use_errno=True)
@@ -90,6 +102,8 @@ def _compile(profile: dict[str, Any]) -> bytes:
     library.seccomp_init.restype = ctypes.c_void_p
     default = _action(profile, "defaultAction", "defaultErrnoRet")
     context = ctypes.c_void_p(library.seccomp_init(ctypes.c_uint32(default)))
+    for name in profile.get("architectures") or ():
+        _add_architecture(library, context, name)
     for rule in profile.get("syscalls") or ():
         action = _action(rule, "action", "errnoRet")
         if action == default:
@@ -110,8 +124,8 @@ def _compile(profile: dict[str, Any]) -> bytes:
             )
             if error:
                 raise OSError(-error, f"{name}: {os.strerror(-error)}")
-    fd = syscalls.memfd_create("seccomp")
-    error = library.seccomp_export_bpf(context, fd)
-    if error:
-        raise OSError(-error, os.strerror(-error))
-    return os.pread(fd, _BYTES_MAX, 0)
+    with open(syscalls.memfd_create("seccomp"), "rb") as exported:
+        error = library.seccomp_export_bpf(context, exported.fileno())
+        if error:
+            raise OSError(-error, os.strerror(-error))
+        return os.pread(exported.fileno(), _BYTES_MAX, 0)

@@ -122,6 +122,22 @@ def test_every_jump_is_within_the_bpf_limit() -> None:
             assert len(default_filter(machine, 0, of_image)) // 8 < 4096
 
 
+def test_a_profile_also_filters_the_architectures_that_it_lists() -> None:
+    """libseccomp kills a program whose architecture the filter lacks, such as a 32-bit one."""
+    profile = {
+        "defaultAction": "SCMP_ACT_ALLOW",
+        "architectures": ["SCMP_ARCH_X86_64", "SCMP_ARCH_X86", "SCMP_ARCH_ARM"],
+        "syscalls": [{"names": ["mount"], "action": "SCMP_ACT_ERRNO"}],
+    }
+    program = seccomp_profiles._compile(profile)
+    read, mount = 3, 21
+    for architecture in (I386, ARM):
+        assert answer(program, architecture, read) == ALLOWED
+        assert answer(program, architecture, mount) == REFUSED
+    with pytest.raises(ValueError, match="the architecture SCMP_ARCH_VAX is unknown"):
+        seccomp_profiles._compile({**profile, "architectures": ["SCMP_ARCH_VAX"]})
+
+
 def test_a_profile_can_make_a_call_succeed_without_running_it() -> None:
     """In the OCI specification, `errnoRet` only defaults to EPERM if it is left out."""
     rule = {"action": "SCMP_ACT_ERRNO"}
