@@ -29,6 +29,15 @@ _READ_BYTES = 1 << 16
 _ACCEPT_PAUSE_S = 0.005
 
 
+def _parse_request(frame: bytes) -> protocol.Envelope | None:
+    """Returns the request in a frame, or None if the frame is malformed."""
+    try:
+        request: protocol.Envelope = json.loads(frame)
+    except ValueError:
+        return None
+    return request if isinstance(request, dict) and "op" in request and "id" in request else None
+
+
 class AgentConnection:
     """Sends and receives frames without blocking."""
 
@@ -39,7 +48,7 @@ class AgentConnection:
         self._unsent = bytearray()
         # Descriptors to send: (offset of their frame in _unsent, the descriptors).
         self._unsent_fds: list[tuple[int, list[int]]] = []
-        # Whether the agent is gone, has sent too large a frame, or has stopped reading.
+        # Whether the agent is gone, has sent a malformed or too large frame, or has stopped reading.
         self.broken = False
         # Whether the poller also waits for room to write.
         self.awaits_room = False
@@ -76,7 +85,11 @@ class AgentConnection:
                 return
             frame = bytes(self._received[4 : 4 + size])
             del self._received[: 4 + size]
-            yield json.loads(frame)
+            request = _parse_request(frame)
+            if request is None:
+                self.broken = True
+                return
+            yield request
 
     def send(self, message: Mapping[str, object], fds: list[int]) -> None:
         """Sends a message, or buffers it. The descriptors go with it, and are closed here afterwards."""
