@@ -23,6 +23,15 @@ from orchestra.hosts.services.layout import AGENT, MASTER
 # unfinished as long as _BACKUP_FILE exists.
 RESTORE_FOLDER: Final = "/var/lib/orchestra-restore"
 _BACKUP_FILE: Final = f"{RESTORE_FOLDER}/backup"
+# A symbolic link to the master's data directory, created if that directory is empty before the restore. If a
+# later run finds the link, and no master is installed, the directory holds only an interrupted restore.
+_DATA_DIR_LINK: Final = f"{RESTORE_FOLDER}/data-dir"
+_CLEAR_INTERRUPTED_SCRIPT: Final = """set -e; link=$1 data=$2
+if [ "$(readlink "$link")" = "$data" ]; then
+    [ ! -d "$data" ] || find "$data/" -xdev -mindepth 1 -delete
+elif [ ! -e "$data" ] || [ -z "$(ls -A "$data/")" ]; then
+    ln -sfn "$data" "$link"
+fi"""
 _COPY_SCRIPT: Final = 'set -e; umask 077; mkdir -p "${1%/*}"; cat >"$1"'
 
 
@@ -53,6 +62,7 @@ class FleetRestore:
         remote.show_step("restoring the backup")
         # The master's flags according to the inventory. PEER_PORT is the port for Raft between masters.
         settings = remote.desired_settings(MASTER)
+        await remote.shell.run(_CLEAR_INTERRUPTED_SCRIPT, _DATA_DIR_LINK, str(settings["data-dir"]))
         initial_cluster = f"--initial-cluster={remote.name}={host_port(remote.address, PEER_PORT)}"
         arguments = f"--name={remote.name}", f"--data-dir={settings['data-dir']}", initial_cluster
         await remote.run_orchestra("snapshot", "restore", _BACKUP_FILE, *arguments, seconds=math.inf)

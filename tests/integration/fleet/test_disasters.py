@@ -72,7 +72,16 @@ async def test_a_fleet_outlives_its_laptop_its_addresses_and_its_machines(tmp_pa
         await laptop.type("orchestra snapshot save home.snapshot --volumes")
         assert "have a cluster" in await laptop.type("orchestra fleet up --restore home.snapshot", 1)
         await laptop.type("orchestra fleet reset --yes --delete-data")
-        said = await laptop.type("orchestra fleet up pi1 --restore home.snapshot")
+        # A restore deletes no files that it has not written.
+        restore = "orchestra fleet up pi1 --restore home.snapshot"
+        machines.run("pi1", "mkdir -p /var/lib/orchestra; touch /var/lib/orchestra/mine")
+        assert "not empty" in await laptop.type(restore, 1)
+        # This attempt fills the data directory, and then fails to write the master's settings.
+        machines.run("pi1", "rm /var/lib/orchestra/mine; mkdir -p /etc/orchestra/master.yaml.new")
+        await laptop.type(restore, 1)
+        assert "master.keys" in machines.run("pi1", "ls /var/lib/orchestra")
+        machines.run("pi1", "rmdir /etc/orchestra/master.yaml.new")
+        said = await laptop.type(restore)
         assert "claim default/data-db-0 is restored on node pi1" in said
         # Containers also start once the copy of the backup, which the node has hidden from them, is gone.
         await laptop.type("orchestra run after --restart=Never -- true")
