@@ -102,6 +102,7 @@ class Launch:
         candidates = [
             preflight.CandidateHost(
                 each.shell,
+                each.host,
                 each.facts,
                 each.name,
                 each.address,

@@ -37,6 +37,7 @@ from orchestra.hosts.doctor.script import FACTS_SCRIPT
 from orchestra.hosts.fleet.bundles.platform import format_version
 from orchestra.hosts.fleet.bundles.pythons import OLDEST_PYTHON, can_download_python
 from orchestra.hosts.fleet.bundles.releases import CURRENT
+from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.ssh.shell import RemoteShell
 from orchestra.hosts.services.layout import AGENT, INSTALL_DIR, MASTER
 from orchestra.objects.findings.finding import Finding, worst_first
@@ -53,6 +54,8 @@ class CandidateHost:
     """A host to be examined, with the name, the address and the roles that it is to get."""
 
     shell: RemoteShell
+    # The host's entry in the inventory, with the flags of its roles.
+    entry: InventoryHost
     facts: MachineFacts
     name: str
     address: str
@@ -61,19 +64,19 @@ class CandidateHost:
     installed: frozenset[str] = frozenset()
 
 
-def _flags(shell: RemoteShell) -> dict[str, Mapping[str, object]]:
+def _flags(entry: InventoryHost) -> dict[str, Mapping[str, object]]:
     """Returns the flags that the inventory sets for a host, by role."""
-    return {MASTER: shell.host.master, AGENT: shell.host.agent}
+    return {MASTER: entry.master, AGENT: entry.agent}
 
 
-async def gather_facts(shell: RemoteShell) -> MachineFacts:
+async def gather_facts(shell: RemoteShell, entry: InventoryHost) -> MachineFacts:
     """Runs the fact-collecting script on a host, and returns the host's facts. Raises: OrchestraError."""
     # This command also opens the SSH connection, so that the script below runs without that delay. The host's
     # clock is compared with the local times before and after the script, which should be close together.
     echoed = await shell.run('printf "\\n%s" "${SSH_CONNECTION:-}"', root=False)
     ssh_connection = echoed.out.rpartition("\n")[2]
     started_at = time.time()
-    result = await shell.run(FACTS_SCRIPT, ssh_connection, *MachinePurpose(flags=_flags(shell)).folders)
+    result = await shell.run(FACTS_SCRIPT, ssh_connection, *MachinePurpose(flags=_flags(entry)).folders)
     return parse_facts(result.out, started_at, time.time())
 
 
@@ -84,7 +87,7 @@ async def examine_hosts(candidates: Sequence[CandidateHost]) -> list[list[Findin
             each.name,
             each.address,
             each.facts,
-            MachinePurpose(each.roles, each.installed, _flags(each.shell)),
+            MachinePurpose(each.roles, each.installed, _flags(each.entry)),
         )
         for each in candidates
     ]

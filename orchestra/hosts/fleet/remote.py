@@ -144,7 +144,7 @@ class RemoteHost:
 
     async def inspect(self) -> None:
         """Reads the machine's facts and what is installed, and fills in a missing name and missing roles."""
-        self.facts = await preflight.gather_facts(self.shell)
+        self.facts = await preflight.gather_facts(self.shell, self.host)
         result = await self.shell.run(_READ_SCRIPT, CURRENT, _FALLBACK_FILE, *map(settings_path, ROLES))
         texts = result.out.split("\0")
         release, fallback = (basename(text.strip()) for text in texts[:2])

@@ -1,6 +1,7 @@
 """Faults between hosts, found over real SSH with real packets."""
 
 import asyncio
+from dataclasses import replace
 from pathlib import Path
 
 from orchestra.hosts.doctor.host import host_findings
@@ -22,14 +23,16 @@ chmod +x /usr/local/bin/date"""
 
 
 async def examined(
-    ssh: SshPool, machines: Machines, installed: frozenset[str] = frozenset()
+    ssh: SshPool, machines: Machines, installed: frozenset[str] = frozenset(), **agent_flags: str
 ) -> list[list[Finding]]:
     """Without what a host shows alone: its disk and its kernel are those of the real machine."""
     shells = [ssh.shell(host) for host in parse_hosts(machines.names)]
-    facts = await asyncio.gather(*map(gather_facts, shells))
+    facts = await asyncio.gather(*(gather_facts(shell, shell.host) for shell in shells))
     assert [each.address for each in facts] == [machines.address(name) for name in machines.names]
     hosts = [
-        CandidateHost(shell, own, own.hostname, own.address, ROLES, installed)
+        CandidateHost(
+            shell, replace(shell.host, agent=agent_flags), own, own.hostname, own.address, ROLES, installed
+        )
         for shell, own in zip(shells, facts, strict=True)
     ]
     return [
@@ -58,6 +61,9 @@ async def test_faults_between_hosts(tmp_path: Path) -> None:
                 "pi3", "mkdir -p /opt/orchestra; mount -t tmpfs -o noexec,size=1g none /opt/orchestra"
             )
             found = await examined(ssh, machines)
+            # A host that is recognized after its shell was opened gets its flags only then.
+            without_tunnel = await examined(ssh, machines, network="host")
+    assert [each for each in without_tunnel[1] if "4789" in each.problem] == []
     expected = [
         (0, "cannot reach TCP port 7070", "nft insert rule inet mine in tcp dport 7070 accept", True),
         (1, "cannot reach TCP port 7071", "open TCP port 7071", True),

@@ -54,7 +54,9 @@ async def shell(machines):
 @pytest.fixture
 async def bundle_of(shell, cache, tmp_path):
     # The Python of the tests, whose libraries need no download.
-    facts = replace(await gather_facts(shell), python=sys.executable, python_version=sys.version_info[:3])
+    facts = replace(
+        await gather_facts(shell, shell.host), python=sys.executable, python_version=sys.version_info[:3]
+    )
 
     def make(version, edit=""):
         wheel = wheel_of(tmp_path, version, {"orchestra/__init__.py": edit})
