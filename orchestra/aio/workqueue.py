@@ -54,11 +54,12 @@ class WorkQueue(Generic[K]):
         return len(self._ready) + len(self._backlog)
 
     def pause(self) -> None:
-        """Collects added keys in a low-priority backlog until the next `get()`, while no worker runs.
+        """Makes `add()` put keys into a low-priority backlog. The next call of `get()` ends the pause.
 
-        A master pauses its controllers' queues while another master runs the controllers. That master
-        reconciles the same changes, so most keys in the backlog need no work, and must not delay those that
-        do. The backlog is served newest first, and keys that are added after the pause overtake it.
+        This is for a standby control plane server, which watches objects but runs no workers. The leading
+        server reconciles the same changes, so when the standby takes over, most keys in the backlog need no
+        work. Keys that are added after the pause therefore overtake the backlog, which is served newest
+        first.
         """
         self._is_paused = True
 

@@ -34,8 +34,9 @@ class StreamsService:
         request = _request_in(await anext(requests, b""))
         # CALLER is the client of this call. It must have the permission that `right_to_open` returns.
         await CALLER.get().require(right_to_open(request))
-        # `review_stream` runs admission. If another master has forwarded the stream, that master has done so
-        # already. `actor` is the authenticated user before impersonation, which for a master is a superuser.
+        # `review_stream` runs admission. It is skipped if another master has run it and forwarded the stream.
+        # Any client could send FORWARDED_BY, so it counts only from a superuser, which every master is.
+        # `actor` is the user that has authenticated, not a user that it impersonates.
         if not (CALLER.get().actor.is_superuser and FORWARDED_BY in dict(context.invocation_metadata())):
             await review_stream(self._objects, request)
         async with aclosing(self._pod_streams.open(request, requests, context)) as outputs:
@@ -49,8 +50,8 @@ def _request_in(message: bytes) -> streams.StreamRequest:
         first = streams.StreamInput.FromString(message)
     except DecodeError:
         raise BadRequest("the first message is not a StreamInput") from None
-    # The oneof is named `what`. Its case `use` connects to no pod: it scales up the workloads of a Service
-    # if they are scaled to zero, and keeps them running until the call ends.
+    # `what` is the protobuf oneof with the type of stream. A stream of the type `use` connects to no pod. It
+    # starts a Service's workloads if they are scaled to zero, and keeps them running until the call ends.
     if not first.HasField("open") or first.open.WhichOneof("what") is None:
         raise BadRequest("the first message has to say what to open: exec, attach, port, use or node_log")
     return first.open

@@ -182,7 +182,7 @@ async def _save_offline(session: Session, path: Path, resolved_path: Path) -> in
     from orchestra.store.replication.backups.offline import save_offline
 
     data_dir = Path(session.options.data_dir)
-    # `items` supplies the contents of the annex. The "pieces" of images are their blobs and manifests.
+    # `piece_items` reads the blobs and manifests of the registry's images, which go into the annex.
     items = None if session.options.no_images else partial(piece_items, data_dir)
     saved = await asyncio.to_thread(save_offline, data_dir, resolved_path, items=items)
     keys = _save_keys(session, path, read_keyring(data_dir))
@@ -302,10 +302,11 @@ def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "Bac
 
     data_dir = Path(session.options.data_dir)
     store = store_in_backup(path)
-    # `trust` is the store's entry /orchestra/trust, which describes the keyring. An open cluster has none.
+    # `trust` is the stored record of the CA certificates and the keyring's version. An open cluster has none.
     trust = backup_keys.read_trust(store) if session.options.no_keys else None
     if not trust:
-        # Only a backup that is named as a local file has its keys beside it. Scheduled backups have none.
+        # Without --key-file, the keys are read from FILE.keys, but only if the argument is a local file. No
+        # key file is looked for in a folder of scheduled backups or in S3.
         has_keys = session.options.key_file or path == _file_argument(session)
         keys = backup_keys.restored_keys(store, _key_file_path(session, path) if has_keys else None)
         # `SystemDisk` is the real file system.
@@ -316,7 +317,7 @@ def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "Bac
         with tempfile.TemporaryDirectory() as folder:
             copy = Path(folder, "backup")
             copy_without(path, backup_keys.prefixes_needing_keyring(trust), copy)
-            # This has only a new private key for the master, which creates a new CA at its start.
+            # The master gets a new private key and no keyring. It creates a new CA when it starts.
             keys = backup_keys.keys_without_keyring()
             info = restore_backup(SystemDisk(), copy, data_dir, bootstrap)
         # `trust.encrypted` names the resources that are encrypted in addition to Secrets.

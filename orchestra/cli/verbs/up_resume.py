@@ -1,4 +1,4 @@
-"""The program as which `orchestra up` continues after a hibernation.
+"""The entry point that resumes `orchestra up` after a hibernation.
 
 `orchestra up` runs a local cluster as child processes. While it is idle, it "hibernates" to free its memory:
 it saves its state in a file, and replaces itself (exec) with a tiny waiting program. When there is work
@@ -56,7 +56,7 @@ async def _maintain(
 async def _provide_haproxy(cluster: ResumableCluster, haproxy: HAProxyProvider) -> None:
     from orchestra.client import Client, Credentials
 
-    # The user who runs a master needs no credentials on that master's machine.
+    # Empty credentials suffice: a master trusts local connections from the Unix user that it runs as.
     async with Client(cluster.server, credentials=Credentials()) as client:
         await haproxy.run(client)
 

@@ -192,11 +192,12 @@ class SecurityCalls:
     async def secure(self, *, close: bool = True, force: bool = False) -> pb.SecurityStatus:
         """Takes the next step from an open cluster to a secure one.
 
-        Repeat the call until the returned status shows the stage that `close` selects.
+        The stages are OPEN, PREPARING, MOVING and SECURE. In MOVING, TLS works, but callers without
+        credentials are still accepted. Repeat the call until the returned status shows the target stage.
 
-        close: whether to go as far as the stage SECURE. With False it stops at MOVING, in which TLS works,
-        but callers without credentials are still accepted.
-        force: does not wait for nodes. Those without a certificate then need a join string.
+        close: makes SECURE the target stage. With False, it is MOVING.
+        force: does not wait until all nodes have certificates. A node without one then has to join again,
+        with a join string (see `create_join_token`).
         """
         return await self._status(
             "Secure", pb.SecureRequest(stage=trust.SECURE if close else trust.MOVING, force=force)

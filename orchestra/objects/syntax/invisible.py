@@ -17,8 +17,8 @@ _AROUND = re.compile(rf"\A[-?]?([{INVISIBLE}])|([{INVISIBLE}])\Z|\A\S+?:([{INVIS
 _IN_LINE = re.compile(rf"(?:\A|[ :-])[{INVISIBLE}]|[{INVISIBLE}]\Z")
 
 
-def in_key(text: str) -> str:
-    """Returns the first invisible character in an unquoted key, or "" if there is none."""
+def first_anywhere(text: str) -> str:
+    """Returns the first invisible character in the text, or "" if there is none."""
     found = None if text.isascii() else _ANYWHERE.search(text)
     return found[0] if found else ""
 

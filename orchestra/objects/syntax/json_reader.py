@@ -139,9 +139,8 @@ class _Reader:
     def _invalid_token_message(self) -> str:
         """Returns the error message for the text at the current position, which is not a valid token."""
         rest = self._text[self._blank_end() :][:16]
-        # Invisible Unicode characters get a message of their own. Despite its name, `in_key` finds them in
-        # any text. `explain_foreign_syntax` has the messages for C-style comments and Markdown fences.
-        if invisible.in_key(rest[:1]):
+        # `explain_foreign_syntax` has the messages for C-style comments and Markdown fences.
+        if invisible.first_anywhere(rest[:1]):
             return invisible.error_message(rest[0])
         return explain_foreign_syntax(rest) or f"{rest.partition(chr(10))[0]!r} is unexpected"
 

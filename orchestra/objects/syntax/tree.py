@@ -293,7 +293,7 @@ class TreeBuilder:
 
     @staticmethod
     def _add_size(parent: TreeNode, node: TreeNode) -> None:
-        # The extra 1 counts a mapping's key. It is added for a list's item too.
+        # A mapping's key counts as a value, hence the extra 1. For a list, this overestimates the size.
         parent.values += node.values + 1
         parent.text_bytes += node.text_bytes
         parent.height = max(parent.height, node.height + 1)

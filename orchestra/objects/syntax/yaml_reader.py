@@ -133,7 +133,7 @@ def _scalar(builder: TreeBuilder, event: Any, line: int) -> None:
     if builder.wants_key():
         if event.anchor:
             raise Unreadable(line, f'anchor "&{event.anchor}" on a key: anchor a value instead')
-        _check_visible(invisible.in_key(event.value) if event.implicit[0] else "", line)
+        _check_visible(invisible.first_anywhere(event.value) if event.implicit[0] else "", line)
         # `plain` means unquoted. Only such a key can be YAML's merge key `<<`.
         builder.key(event.value, line, plain=event.implicit[0])
         return

@@ -130,8 +130,8 @@ def _on_one_line(text: str) -> str:
     """Formats a string on one line, in quotes if some parser would otherwise read it as something else."""
     if _ESCAPE_NEEDED.search(text) or _reads_as_non_string(text):
         return '"' + _ESCAPED_IN_QUOTES.sub(_escape, text) + '"'
-    # Our reader refuses an unquoted key with an invisible character, and `in_key` finds such characters.
-    if _NOT_PLAIN.search(text) or invisible.in_key(text):
+    # Our reader refuses an unquoted key with an invisible character.
+    if _NOT_PLAIN.search(text) or invisible.first_anywhere(text):
         return "'" + text.replace("'", "''") + "'"
     return text
 

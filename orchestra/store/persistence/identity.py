@@ -24,9 +24,10 @@ class MemberIdentity:
     cluster_id: str
     member_id: str
     name: str
-    # An encoded `raft.SnapshotMark`: the index and term of the Raft log entry after which this member's own
-    # log first began, and the group's members at that entry. The index is 0 unless the member was restored
-    # from a backup, and a restored member cannot start without a snapshot.
+    # The Raft state with which the data directory was created: a log index, its term and the group's members,
+    # as an encoded `raft.SnapshotMark`. If there is no usable snapshot, the member starts from this state
+    # with an empty store. The index is 0 unless the directory was restored from a backup. In that case the
+    # member refuses to start without a snapshot, because the backup's data is not in its log.
     beginning: bytes = b""
 
     def header(self, magic: bytes, first_index: int) -> FileHeader:

@@ -41,8 +41,8 @@ _ETHERNET_MTU: Final = 1500
 _VXLAN_OVERHEAD_BYTES: Final = {4: 50, 6: 70}
 # The kernel turns IPv6 off on a device whose MTU is smaller than this.
 _IPV6_MTU_MIN: Final = 1280
-# The metric of the extra routes to the Service CIDRs that a node with `serves_host` adds (see
-# `PeerRoutes.sync`). It is lower than the metric of any node, so the kernel prefers these routes.
+# The metric of a second set of routes to the Service CIDRs, which one node of each machine adds (see
+# `serves_host` in `PeerRoutes.sync`). It is lower than every node's `route_metric`, so these routes win.
 _HOST_ROUTE_METRIC: Final = 1
 # The value of rp_filter that accepts a packet if any device has a route back to its source.
 _LOOSE_REVERSE_PATH_FILTER: Final = 2
@@ -128,8 +128,10 @@ class PeerRoutes:
         """Sets the routes and the tunnel for these nodes, and returns how each node is reached.
 
         If `overrides` is None, they are recovered from the kernel's routes, so that they survive a restart of
-        the agent. `serves_host` means that this node serves the machine's own connections to cluster IPs (see
-        host_route_owner.py). The call blocks. Raises: OSError.
+        the agent. The call blocks. Raises: OSError.
+
+        `serves_host` means that this node's nftables rules handle the connections to cluster IPs from
+        programs outside of pods. `host_route_owner.py` elects one node of each machine for that.
         """
         links = {link.ifindex: link for link in snapshot.links.values()}
         metric = layout.names.route_metric
@@ -287,9 +289,9 @@ def _ensure_tunnel_device(
     link = snapshot.links.get(name)
     if link is None or link.alias != alias:
         kernel.delete_link(name)
-        # A rootless agent keeps its pod network in a separate network namespace, whose packets pass through
-        # slirp4netns. Only then is `source` set, to the tunnel's source address in that namespace.
-        # slirp4netns opens a socket for each UDP source port, so the tunnel then sends from a single port.
+        # `tunnel_source` is None unless the agent is rootless. Its pod network is then in a separate network
+        # namespace behind slirp4netns, and this is the address to send from in that namespace. slirp4netns
+        # opens a socket for each UDP source port, so the tunnel then sends from a single port.
         source = netns.pod_network.tunnel_source
         vni = vni_of(primary.node_cidr)
         kernel.add_vxlan(

@@ -312,7 +312,7 @@ class ServerCall:
         return self.connection.peer_certificate
 
     def origin(self) -> RequestOrigin:
-        """Returns the description of the connection, with its socket, that all of its calls share."""
+        """Returns the connection's socket and TLS details. All calls on a connection get the same object."""
         return self.connection.origin
 
     def trailing_metadata(self) -> Metadata:

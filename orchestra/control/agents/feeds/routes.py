@@ -4,10 +4,10 @@ It runs on the leader (the master that runs the controllers). The agents configu
 proxies with the routes, and send each proxy's status as a ProxyReport. A *session* is one agent's connection,
 and begins with a *snapshot*: the complete state that the agent needs.
 
-`control/edge` translates the objects into one *model* of routes, which it splits into *pieces* that can be
-updated separately. `RouteFeed` handles pieces and reports only as encoded bytes, so that a master without
-routes never imports `control/edge`. `hub.AgentHub`, which serves the sessions, owns the `RouteFeed`, and
-`control/edge` sets its callbacks.
+The package `orchestra.control.edge` computes the *model*, which is the routing configuration of the whole
+cluster. It is sent in *pieces*, so that a change does not resend all of it. `RouteFeed` handles pieces and
+reports only as encoded bytes, so that a master without routes never imports that package. `hub.AgentHub`,
+which serves the sessions, owns the `RouteFeed`, and `orchestra.control.edge` sets its callbacks.
 """
 
 import asyncio
@@ -32,7 +32,10 @@ _COMPLETE: Final[Mapping[Hashable, bytes]] = {"routes complete": _pending(remove
 
 
 class RouteFeed:
-    """Sends an agent either all pieces or none, because an agent drops the routes that its snapshot lacks."""
+    """Sends the routes to the agents, but only once the model is complete.
+
+    An agent deletes the routes that its snapshot lacks, so a partial model would remove routes in use.
+    """
 
     def __init__(self, sessions: SessionTable) -> None:
         self._sessions = sessions

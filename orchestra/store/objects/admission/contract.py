@@ -28,9 +28,9 @@ T = TypeVar("T")
 
 
 def weight_of(*objects: Message | None) -> int:
-    """Estimates the work on the objects, as the size in bytes of a plain text that takes equally long.
+    """Estimates the CPU cost of processing the objects, for comparison with OFFLOAD_THRESHOLD_BYTES.
 
-    Work above OFFLOAD_THRESHOLD_BYTES belongs in a thread.
+    The result is their encoded size in bytes, or more for an object that consists of many small values.
     """
     return sum(estimate_work_bytes(each.SerializeToString()) for each in objects if each is not None)
 
@@ -41,11 +41,8 @@ def is_crd_or_custom(kind: Kind) -> bool:
 
 
 async def run_in_thread_if_long(is_long: bool, step: Callable[[], T]) -> T:
-    """Runs a pure step, in a thread if `is_long`.
-
-    "objects" is the name of a queue. The long steps of one queue run one at a time.
-    """
-    return await compute_in_thread_if(is_long, step, "objects")
+    """Runs a pure step, in a thread if `is_long`. Long steps with one `queue_name` run one at a time."""
+    return await compute_in_thread_if(is_long, step, queue_name="objects")
 
 
 async def run_pure_for_kind(kind: Kind, is_long: bool, step: Callable[[], T]) -> T:
@@ -99,17 +96,18 @@ class Request(Generic[ObjectT_co]):
     # Whether the write removes the object from the store. A delete may only mark the object as terminating,
     # and an update removes it if it drops the last finalizer. The value is valid from `Plugin.admit` on.
     removes: bool = False
-    # Conditions that the transaction checks, like etcd's Compare, so that admission never acts on outdated
-    # cached objects. The key is the store key (or key prefix) that was looked up. `LookupCache`, through
-    # which plugins read other objects, adds most of the entries.
+    # Checks, like etcd's Compare, that the other objects which admission has read are unchanged. The commit
+    # fails unless all hold. The dictionary's key is the store key (or key prefix) that was read. Most entries
+    # are added by `LookupCache`, through which plugins read other objects.
     preconditions: dict[bytes, Sequence[Compare]] = field(default_factory=dict)
-    # Whether admission webhooks and admission policies are skipped, usually because they have already run,
-    # on this request or on its Binding or Eviction.
+    # Whether to skip admission webhooks and admission policies, usually because they have already run. For
+    # example, they run on a Binding or an Eviction, and not again on the resulting write of the pod.
     is_reviewed: bool = False
     # Whether a plugin or a webhook may have changed the object.
     is_mutated: bool = False
-    # Whether the object is a pod that was copied from an already admitted pod of the same template. The write
-    # then reuses that pod's `preconditions`, and skips all steps but the commit. See `verbs/pod_batches.py`.
+    # Set by a fast path for controllers that create many pods from one template (`verbs/pod_batches.py`).
+    # Only the first pod goes through admission and validation. Its copies have this flag, reuse its
+    # `preconditions`, and go straight to the commit.
     is_preadmitted: bool = False
 
     @property

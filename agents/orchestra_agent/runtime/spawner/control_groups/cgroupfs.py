@@ -106,8 +106,8 @@ def _remove_tree(path: str, deadline: float) -> None:
 def mounts(proc: str, *, every: bool = False) -> Iterator[tuple[str, str, str]]:
     """Yields (controller, mount point, the cgroup mounted there). The controller of cgroup v2 is "".
 
-    With `every`, it includes the v1 hierarchies that Orchestra does not use. It then yields every mount
-    option of a v1 hierarchy as a controller, including options such as "rw" that are none.
+    The controllers of a v1 hierarchy are among its mount options. By default, only those in CONTROLLERS and
+    DEVICES are yielded. With `every`, all options are yielded, even one like "rw" that is not a controller.
     """
     try:
         table = mountinfo.read(f"{proc}/mountinfo")

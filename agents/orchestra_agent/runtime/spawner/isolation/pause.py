@@ -5,8 +5,9 @@ kernel kills everything else there. It dies with its parent, the spawner (the pr
 containers). This module generates it as a static ELF file of a few hundred bytes, because a shell or an
 interpreter would take megabytes for each container.
 
-A container with CAP_SYS_PTRACE can control it. So it first gives up the host's files, by making
-/proc/self/fdinfo its root, and drops every capability. That directory is empty, since it has no open files.
+A container with CAP_SYS_PTRACE could take over the pause process. To keep the host's files out of reach, the
+program first chroots into /proc/self/fdinfo, and drops every capability. That directory is empty, because the
+process has no open files.
 """
 
 import os
