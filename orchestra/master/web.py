@@ -1,7 +1,7 @@
 """Routes each plain HTTP request on a master's port to the image registry, the dashboard or the REST API.
 
-A master is a control plane server. At its start, `run.assemble` gives `HttpDispatcher.answer` to its API
-server, which calls that method for every request that is not a gRPC call.
+A master is a control plane server. `run.py` registers `HttpDispatcher.answer` with the master's API server,
+which calls that method for every request that is not a gRPC call.
 """
 
 from collections.abc import Callable

@@ -28,7 +28,7 @@ def outline_of(kind: Kind) -> Callable[[Any], Any] | None:
     return None if kind.is_built_in else _metadata_only
 
 
-def cut_for_outline(kind: Kind, encoded: bytes) -> bytes:
+def without_large_crd_schemas(kind: Kind, encoded: bytes) -> bytes:
     """Removes the schemas from the bytes of a large CustomResourceDefinition, so that it decodes quickly.
 
     Any other object is returned unchanged.

@@ -91,8 +91,8 @@ class NetworkServers:
         if service is not None and service.spec.type == "LoadBalancer":
             self._has_load_balancer.set()
         if key == DNS_SERVICE and self._dns_ports:
-            # The cluster IP of kube-dns may have changed, so its rules are computed again. "Extra" frontends
-            # are those that do not come from a Service, and DNS_SERVER is the name of this set of them.
+            # The cluster IP of kube-dns may have changed, so the DNS server's frontends are computed again.
+            # DNS_SERVER is the key under which the rules store them, apart from the frontends of Services.
             self._rules.set_extra_frontends(DNS_SERVER, self._dns_frontends)
 
     async def configure(self, layout: NetworkLayout | None, cluster: wire.ClusterNetwork) -> None:

@@ -89,12 +89,12 @@ class Probes:
         self._objects = objects
         self._contact_problem = contact_problem
         self._is_stopping = is_stopping
-        # The steps of the start-up that have not succeeded yet. They read from the store, in this order: the
-        # system namespaces, the configurations of admission webhooks and admission policies, the
-        # CustomResourceDefinitions, and the APIServices.
+        # The start-up steps that have not succeeded yet. Each is a function that reads from the store.
         self._pending: dict[_Dependency, Callable[[], Awaitable[object]]] = {
             "leader": self._read_permanent_namespaces,
+            # Reads the configurations of admission webhooks and admission policies.
             "admission": objects.review_dispatcher.configurations.refresh,
+            # Reads the CustomResourceDefinitions.
             "definitions": routes.defined.catch_up,
             "api services": routes.aggregator.services,
         }

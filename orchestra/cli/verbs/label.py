@@ -162,7 +162,8 @@ async def _update_object(
     if kind.is_built_in:
         from orchestra.objects.validation.workload.scale_to_zero import sleeping_warnings
 
-        # Warns if a changed key is a misspelled or misplaced annotation for scaling to zero.
+        # Orchestra scales an idle workload to zero if it has the annotation orchestra.dev/sleep-after. Warn
+        # if a changed key is a misspelling of that, or is set where it has no effect.
         for warning in sleeping_warnings(updated):
             if warning.path in (f"metadata.{field}[{key}]" for key in patch):
                 session.warn(f"Warning: {warning}")

@@ -29,8 +29,7 @@ class MasterEndpoints:
 
     `backend` is the store that the masters share, which also knows their addresses. `own_address` returns
     this master's HOST:PORT, where HOST is empty if it listens on all addresses. `is_advertised` is true if
-    the user has set that address with --advertise. It may then belong to a proxy, so 127.0.0.1 is not
-    replaced by LOCAL_API_HOST in the result.
+    the user has set that address with --advertise.
     """
 
     def __init__(
@@ -45,9 +44,9 @@ class MasterEndpoints:
         # Knows the cluster's pod and Service ranges, and this machine's addresses outside of them.
         self._network = network
         self._own_address = own_address
-        # IP addresses that are replaced in the result. For a pod, 127.0.0.1 is the pod itself, so a master
-        # that listens there also listens on LOCAL_API_HOST: another fixed address in 127.0.0.0/8, which is
-        # routed from a pod to its node.
+        # Pods cannot reach a master at 127.0.0.1. So such a master also listens on LOCAL_API_HOST
+        # (127.77.255.1), which pods route to their node, and the result has that address instead. An
+        # advertised 127.0.0.1 is kept: it may be a proxy in front of the master that listens only there.
         self._substitutes = {} if is_advertised else {"127.0.0.1": LOCAL_API_HOST}
         # For each host: its IP address or "", and the event loop time at which that expires.
         self._resolved: dict[str, tuple[str, float]] = {}

@@ -136,8 +136,8 @@ def _initialize_encoder(key: tuple[Schema, _Form], encoder: _Encoder) -> None:
     served = form == "served"
     # `direct` has the message's own protobuf fields, in which an inlined sub-message is one field.
     for number, field in schema.direct.items():
-        # A plain field is no pointer in Go, so Go's `omitempty` leaves out its zero value. `always_written`
-        # means that Kubernetes writes the field even when it is unset.
+        # `plain` means that Kubernetes' Go struct has the field as a value and not as a pointer, so that
+        # `omitempty` drops 0, "" and false. `always_written` means that Kubernetes writes it even when unset.
         omits_zero = served and field.plain and not field.always_written
         encoder.fields[number] = (field.name, field.inline, omits_zero, _converter(field, form))
     encoder.order = tuple(schema.by_name)

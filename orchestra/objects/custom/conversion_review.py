@@ -29,7 +29,8 @@ if TYPE_CHECKING:
 
 _GROUP: Final = "apiextensions.k8s.io"
 _VERSIONS: Final = ("v1", "v1beta1")
-# The most JSON objects and lists in a response. Parsed, an empty one takes about twenty times as much memory.
+# The most JSON objects and lists in a response. This limits memory use: parsing turns the text `{}` or `[]`
+# into a Python object of about twenty times its size.
 _CONTAINERS_MAX: Final = 2 * DOCUMENT_VALUES_MAX
 # The most characters of a webhook's error message that are passed on.
 _MESSAGE_LENGTH_MAX: Final = 2048

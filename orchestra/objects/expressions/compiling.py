@@ -31,7 +31,7 @@ from orchestra.objects.inline_validation import IS_INLINE, TooSlowForInline
 if TYPE_CHECKING:
     from orchestra.pb import admissionregistration
 
-# The limit on the total length of one object's expressions. The largest published policies have a tenth.
+# The limit on the total length of one object's expressions: ten times that of the largest published policies.
 CHARACTERS_MAX: Final = 256 << 10
 # The limit on their regular expressions' total RE2 instructions. A typical pattern has fewer than a hundred.
 INSTRUCTIONS_MAX: Final = 2_000_000

@@ -18,7 +18,7 @@ from orchestra.base.errors import DeadlineExceeded, Expired, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT, ObjectT_co
-from orchestra.objects.trimmed_objects import cut_for_outline
+from orchestra.objects.trimmed_objects import without_large_crd_schemas
 from orchestra.store.cache import DECODED_MAX, Key, ObjectCache
 from orchestra.store.change_detection import ALL_PARTS
 from orchestra.store.objects import ObjectStore
@@ -102,14 +102,14 @@ class Informer(ObjectCache[ObjectT_co]):
         decoded_max: int = DECODED_MAX,
     ) -> None:
         def decode(stored: bytes, revision: int) -> ObjectT_co:
-            # `with_revision` writes the resourceVersion into the bytes, and needs no store key for that. The
-            # managed fields stay in their compact ("packed") stored form.
+            # `with_revision` sets the resourceVersion. Its key argument, here b"", is only for errors.
+            # `packed` leaves metadata.managedFields in the compact encoding that the store uses.
             return kind.message.FromString(with_revision(kind, b"", stored, revision, packed=True))
 
         fields = kind.message.DESCRIPTOR.fields_by_name
         super().__init__(
             is_namespaced=kind.namespaced,
-            # The cache can detect which parts have changed only if the spec is protobuf field 2, as in a Pod.
+            # The cache can tell which parts have changed only if the spec has protobuf field number 2.
             has_spec="spec" in fields and fields["spec"].number == 2,
             decode=None if trim else decode,
             decoded_max=decoded_max,
@@ -218,7 +218,8 @@ class Informer(ObjectCache[ObjectT_co]):
         """Whether the cache is known to have every change of its kind up to a revision, without waiting."""
         if self._watch is None or self._is_applying or self._is_reading_ahead:
             return self._revision >= revision
-        # The watch has delivered all its events up to `read_revision`, which writes of other kinds raise too.
+        # The watch has delivered every event up to `read_revision`. That can be ahead of `_revision`, because
+        # it also advances when objects of other kinds are written.
         return self._revision >= revision or self._watch.read_revision >= revision
 
     async def wait_revision(self, revision: int, timeout_seconds: float = WAIT_REVISION_SECONDS) -> None:
@@ -372,9 +373,8 @@ class Informer(ObjectCache[ObjectT_co]):
         try:
             if self._trim is None:
                 return event.obj
-            # `event.value` is the object's stored bytes. For a large CustomResourceDefinition, this drops the
-            # schemas before they are decoded, since its "outline" (the trimmed object) does not have them.
-            value = cut_for_outline(self.kind, event.value)
+            # Trimming would remove the schemas anyway, so remove them from the bytes and skip decoding them.
+            value = without_large_crd_schemas(self.kind, event.value)
             if value is not event.value:
                 event = event.with_object(event.type, value)
             return self._trim(event.obj)

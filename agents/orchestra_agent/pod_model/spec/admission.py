@@ -50,7 +50,8 @@ def unsupported_pod_failure(
     isolation: `namespaces` if containers get Linux namespaces, or `host` if they are plain processes.
     own_network: whether the pod gets a network namespace.
     unsupported: for each security feature, why the node does not support it, or "".
-    id_count: the number of user ids in the user namespace of an unprivileged agent, or 0 without one.
+    id_count: if an unprivileged agent runs in a user namespace, the number of uids that are mapped in it,
+        and otherwise 0. A pod's runAsUser may be any uid below this number.
     """
     if pod.spec.os.name not in ("", "linux"):
         return "PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS"
@@ -60,8 +61,8 @@ def unsupported_pod_failure(
     # A pod asks for a user namespace with `hostUsers: false`.
     if unsupported.user_namespaces and has_user_namespace(pod.spec):
         return "NodeIsolation", f"cannot make {USER_NAMESPACE_REQUIREMENT}: {unsupported.user_namespaces}"
-    # A requirement is a phrase for something that the pod needs, such as "privileged" or "user 1000". The
-    # scheduler runs the same check on the node's labels, so the arguments are strings, and root's uid is "".
+    # `missing` names a feature that the pod needs and this node lacks, such as "privileged" or
+    # "runAsUser 1000". The function takes the agent's uid as a string, and expects "" for root.
     missing = first_unmet_requirement(
         runtime_requirements(pod), isolation, str(agent_uid) if agent_uid else "", str(id_count)
     )

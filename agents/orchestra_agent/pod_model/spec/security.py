@@ -71,7 +71,8 @@ def security_of(
     image_user = "" if agent_user or user is not None else image_user
     image_user_name = image_user.partition(":")[0]
     if of_image and not agent_user and user is None:
-        # The kubelet drops the GROUP of USER:GROUP, and looks up root's groups as for any user.
+        # Like the kubelet, ignore the GROUP of the image's USER:GROUP. An image without USER gets "0", so
+        # that the runtime looks up root's groups in the image, as it does for any other user.
         image_user = image_user_name or "0"
     # The slice protects int() from an overlong number.
     default_uid = int(image_user_name[:32]) if image_user_name.isdecimal() else agent_user
@@ -89,8 +90,8 @@ def security_of(
             )
         raise SecurityFailure(f"container's runAsUser breaks non-root policy {where}")
     if agent_user and user == agent_user:
-        # An unprivileged agent can run containers only as its own user. That user has another id inside the
-        # agent's user namespace, so the ids are left unchanged rather than set.
+        # The pod asks for the unprivileged agent's own uid. Inside the agent's user namespace that user has a
+        # different number, so pass None, with which the container inherits the agent's uid and gid.
         user = group = None
     groups = [*pod_context.supplementalGroups]
     if pod_context.HasField("fsGroup"):
@@ -122,12 +123,13 @@ def security_of(
         # at most the programs and libraries.
         confined=is_confined(pod),
         of_image=of_image,
-        # The image's /etc/passwd and /etc/group determine the user and groups even if a volume covers them.
+        # If a volume covers /etc/passwd or /etc/group, this tells the runtime to look up the user and the
+        # groups in the image's own files underneath.
         hides_accounts=of_image and any(map(_hides_account_files, container.volumeMounts)),
         # The node's ingress proxy (HAProxy) gets ambient capabilities, which work for a user other than root.
         is_ambient=is_ingress_proxy(pod),
-        # The proxy also gets SCHED_BATCH. Otherwise, at each response, it would preempt a backend that has a
-        # small CPU request, and be a third slower.
+        # The proxy also gets the scheduling policy SCHED_BATCH. Without it, each response wakes the proxy,
+        # which takes the CPU from the pod that sent the response. That cost a third of the throughput.
         is_batch=is_ingress_proxy(pod),
     )
 

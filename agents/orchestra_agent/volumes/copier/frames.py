@@ -20,7 +20,7 @@ FRAME_BYTES_MAX: Final = 1 << 30
 
 
 class Interrupted(OrchestraError):
-    """The peer has closed the stream. The peer itself reports the reason to the master."""
+    """The peer has closed the stream. If the peer has failed, its own error is the real cause."""
 
     def __init__(self) -> None:
         super().__init__("the copy was interrupted")

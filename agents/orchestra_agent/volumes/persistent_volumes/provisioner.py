@@ -98,8 +98,8 @@ class VolumeProvisioner:
         if volume is None or not self._catalog.is_current or self._reconciled.get(name) is volume:
             return None
         if self._catalog.is_outdated(name):
-            # The master's object is older than one that this node has seen, as after a restore from a backup.
-            # The master has to catch up first.
+            # The master has sent an older version of the PersistentVolume than this node has saved, as after
+            # a restore from a backup. Wait until the master has updated its object from the node's.
             return None
         if volumes.is_marked_for_erasure(volume):
             # Holders are the nodes with the data or a copy of it. Users are pods that may have it open.

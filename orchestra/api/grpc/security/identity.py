@@ -100,9 +100,9 @@ class IdentityService:
         """
         keys = self._keys
         caller = CALLER.get()
-        # `keys.trust` is the cluster's record of its CA certificates and of its `stage`. A cluster that began
-        # without authentication goes through OPEN, PREPARING, MOVING and SECURE, and nodes get certificates
-        # from MOVING on. The keyring has the private keys with which this master signs.
+        # `keys.trust` has the cluster's CA certificates. Its `stage` is how far a cluster that began without
+        # TLS has been secured, and MOVING is the first stage in which nodes get certificates. `has_keyring`
+        # means that this master has the private keys to sign them.
         await keys.wait_until(lambda: keys.trust.stage >= MOVING and keys.has_keyring)
         # A master with a stale cache would send CA certificates that the caller has already replaced.
         await self._gate.credential_cache.catch_up()
@@ -217,8 +217,8 @@ class IdentityService:
         from orchestra.control.controllers.auth.service_accounts import create_default_account
 
         # The first pod of a new namespace may come before the controller has created the account.
-        # `guarded` returns a store for the master's own writes, which skips the admission plugins that check
-        # the caller. Its argument lists preconditions for each write, here none.
+        # The caller may have no right to create it. `guarded(())` returns a store that writes as the master
+        # itself, and so skips the admission plugins that check the caller.
         await create_default_account(self._objects.guarded(()), namespace)
         return await self._objects.get(SERVICE_ACCOUNT, namespace, name)
 
@@ -226,7 +226,7 @@ class IdentityService:
 def _has_default_token(pod: "core.Pod", account: "core.ServiceAccount") -> bool:
     """Whether a pod mounts a token without an audience, by automounting or in a projected volume.
 
-    A pod that Orchestra 0.4.0 has created has no volume for its automounted token.
+    Both are checked, because the old release Orchestra 0.4.0 added no volume to a pod for automounting.
     """
     # `wants_token` evaluates automountServiceAccountToken of the pod, or else of its account.
     return wants_token(pod.spec, account) or any(not each.audience for each in projected_tokens(pod))

@@ -103,8 +103,8 @@ class PortGuard:
     def on_renewal(self, renew: Callable[[Tls], None]) -> None:
         """Calls `renew` whenever the master's TLS settings change.
 
-        If the server cannot apply them, this master confirms no stage above OPEN (`stage_max`), which blocks
-        `orchestra cluster secure`.
+        If the server cannot apply them, `stage_max` makes this master keep reporting the stage OPEN, so that
+        `orchestra cluster secure` cannot advance the cluster.
         """
         keys = self._gate.keys
         current = self.tls
@@ -166,10 +166,11 @@ async def run_guarded(
         CALLER.set(call)
         if caller.is_exempt:
             # A superuser that does not impersonate, and whose credential never expires, skips authorization
-            # and all limits. Flow control only notes the call: it gives a flow more of the event loop's time
-            # while that flow is the only active one, and this call needs time too.
+            # and all limits.
             for attributes in access_rule(request):
                 call.audit_allowed(attributes)
+            # Flow control lets a client use most of the event loop's time while no other client is active.
+            # It does not schedule this call, so it has to be told that a second client is active.
             gate.flows.pacing.note_exempt(time.monotonic())
             if classify is not None:
                 # The result is unused, but the REST API's `classify` also sets the response's headers.
@@ -304,8 +305,8 @@ class _GuardedCall(Caller):
 
     async def _check(self, user: User, attributes: Attributes) -> None:
         if not await self._gate.allows(user, attributes):
-            # The denial replaces the call's usual audit record. Beyond the caller's rate limit in
-            # `gate.denials`, neither is written, so that a flood of denials cannot displace older records.
+            # Audit the denial instead of the call. `gate.denials` limits how many denials of one user are
+            # audited per second, so that a flood of them cannot push older records out of the audit log.
             self.audited = None
             with contextlib.suppress(TooManyRequests):
                 self._gate.denials.count_request(User(self._caller.identity.user.name), time.monotonic())
@@ -365,9 +366,9 @@ class _GuardedCall(Caller):
 
         A role may have granted one of its rights. Its token may be bound to a pod, and may expire.
         """
-        # An agent's session is the stream that connects it to a master, possibly relayed by another master.
-        # It needs only the right CONNECT_AGENT, which comes with the node's own credential. `user.node` is
-        # the node's name if the user is an agent, and otherwise "".
+        # The exception is the stream that connects a node's agent to the control plane. Its only right,
+        # CONNECT_AGENT, comes from the node's credential and not from a role. A master that forwards this
+        # stream is a superuser that impersonates the node. `user.node` is "" unless the user is an agent.
         is_session = (
             self.user.node
             and (not self._caller.impersonation_rights or self.actor.is_superuser)
@@ -392,8 +393,8 @@ class _GuardedCall(Caller):
         usage = self._gate.usage
         user = self._caller.identity.user
         if user.node and self.depends_on_objects:
-            # A node may open more streams than other users, since it needs one for each log and exec of its
-            # pods. Its watches count under another name, which has an ordinary user's limit.
+            # Nodes have a higher limit on open streams, since they serve their pods' logs and execs. That
+            # limit must not apply to a node's watches, so they are counted for a made-up ordinary user.
             user = User(f"{user.name} (watches)")
         usage.open_stream(user)
         return lambda: usage.close_stream(user)

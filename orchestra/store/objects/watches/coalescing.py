@@ -27,8 +27,8 @@ class Coalescer:
 
     def __init__(self, clock: Clock) -> None:
         self._now_ns = clock.monotonic_ns
-        # `debt_limit_ns` caps how far the bucket can be overdrawn. So the rate counts as exceeded for at most
-        # a second after a burst of any size.
+        # Measures the rate of changes. With `debt_limit_ns`, the bucket recovers within one second after a
+        # burst, however large that was.
         self._pace = TokenBucketLimiter(CHANGES_PER_SECOND, burst_seconds=2, debt_limit_ns=NS_PER_SECOND)
         # The watch, while `coalesce` reads ahead in it. Setting this to None ends the reading.
         self._watch: ObjectWatch | None = None

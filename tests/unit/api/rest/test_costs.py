@@ -18,7 +18,7 @@ from orchestra.control.scheduling.plugins.ports import conflicts
 from orchestra.objects import kinds
 from orchestra.objects.codec import to_manifest
 from orchestra.objects.selectors import parse_field_selector, parse_label_selector
-from orchestra.objects.trimmed_objects import cut_for_outline, outline_of
+from orchestra.objects.trimmed_objects import outline_of, without_large_crd_schemas
 from orchestra.pb import core
 from orchestra.store.mvcc.model import Put, Txn
 from orchestra.store.objects import WriteOptions
@@ -252,10 +252,10 @@ def test_the_outline_of_a_large_definition_needs_no_schema_decoded():
     definition = Sent(EXTENSIONS["schema:properties"]("a", 1500)[0]).message
     definition.spec.versions.add(name="v2", served=False).subresources.status.SetInParent()
     definition.status.storedVersions.append("v1")
-    cut = cut_for_outline(kind, encode_for_storage(definition))
+    cut = without_large_crd_schemas(kind, encode_for_storage(definition))
     assert len(cut) < 200
     assert kind.message.FromString(cut) == outline_of(kind)(definition)
-    assert cut_for_outline(kind, b"\xff" * 100_000) == b"\xff" * 100_000
+    assert without_large_crd_schemas(kind, b"\xff" * 100_000) == b"\xff" * 100_000
 
 
 def test_the_fuzzer_can_grow_every_field_of_every_kind():

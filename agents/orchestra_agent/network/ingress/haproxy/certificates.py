@@ -41,9 +41,9 @@ def choose_certificates(
     `usable` maps the NAMESPACE/SECRET of each certificate that HAProxy accepts to its PEM.
 
     HAProxy's wildcards match only one label, so a name such as a.b.c needs its own line to get the
-    certificate of the host *.c. It gets one if it is the name of a host, or is listed in that certificate.
-    Likewise, each name in the nameless host's certificate gets a line. That certificate is the default only
-    if the front has no usable `default_certificate`.
+    certificate of the host *.c. Such a line is written if a.b.c is itself a host, or is one of the DNS names
+    in that certificate. Likewise, each DNS name in the nameless host's certificate gets a line. That
+    certificate is the default only if the front has no usable `default_certificate`.
     """
     # The certificate of each host that has its own.
     own: dict[_Key, str] = {}
@@ -64,8 +64,8 @@ def choose_certificates(
         if not name or not HOST_NAME_PATTERN.fullmatch(name):
             continue
         candidates = [key for key in _matching_keys(name) if key in own]
-        # A Gateway's own front has a `target_port`, to which the Gateway's Service leads. A front without one
-        # is a port of the nodes themselves, which all namespaces share.
+        # `target_port` is set if the front belongs to a single Gateway. Otherwise all namespaces share the
+        # front's port on the nodes, so a name may not inherit the certificate of just any wildcard.
         if candidates and candidates[0][0] != name and not front.target_port:
             candidates = _inheritable(candidates, own, its_hosts)
         if candidates:
@@ -83,11 +83,11 @@ def _inheritable(keys: list[_Key], own: Mapping[_Key, str], hosts: list[routes.H
     if not hosts:
         return keys
     namespaces = {key: own[key].partition("/")[0] for key in keys}
-    # The namespaces whose wildcards may serve the host, or None unless all its rules come from Ingresses.
+    # For a host that only Ingresses define, these are their namespaces and kube-system. Otherwise it is None.
     trusted = trusted_namespaces(hosts[0])
     if trusted is None:
-        # The name belongs to a Gateway API route. An Ingress's wildcard must not replace the certificate of
-        # the Gateway's listener, which is the most specific host in `keys` without `one_label`.
+        # The host comes from the Gateway API, so only the namespace of the listener's certificate is trusted.
+        # Wildcards with `one_label` come from Ingresses, so the listener is the most specific other key.
         listener = next((key for key in keys if not key[1]), keys[0])
         trusted = {namespaces[listener]}
     return [key for key in keys if namespaces[key] in trusted]

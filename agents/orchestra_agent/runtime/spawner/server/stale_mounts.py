@@ -31,17 +31,17 @@ class StaleMounts:
     def follow(self, agent: str, node: NodeRootfs, preforked: PreforkedProcesses) -> None:
         """Begins to watch. Raises: OSError.
 
-        `agent` is the agent's directory in /proc. `node` has what the root file systems of all containers
-        share, including the list of the node's mount points that containers see (`host_mounts`).
+        `agent` is the agent's directory in /proc. `node.host_mounts` lists the node's mount points that are
+        visible in containers, and `node.read_mounts` refreshes that list.
         """
 
         def changed() -> None:
             mounts_before = node.host_mounts
             has_detached = self._detach_stale(node.data_directory)
             node.read_mounts()
-            # Processes that were forked in advance for future containers have copies too. They are only ended
-            # for a relevant change, because a runc on the same machine changes the mount table whenever it
-            # starts a container.
+            # Processes that were forked in advance for future containers have their own copies of the mounts.
+            # Kill them if those are out of date, but not at every change of the node's mount table: Docker or
+            # another user of runc changes it whenever it starts a container.
             if has_detached or mounts_before != node.host_mounts:
                 preforked.end()
 
@@ -72,7 +72,8 @@ class StaleMounts:
             and not f"{each.point}/".startswith(own)
             and not any(path.startswith(f"{each.point.rstrip('/')}/") for path in needed)
         ]
-        # On a machine that shares its mounts, the kernel may have detached one between the two readings.
+        # With shared mount propagation, the node's `umount` also removes the spawner's copy, possibly after
+        # `before` was read. Skip the mounts that are already gone.
         remaining_ids = {each.id for each in mountinfo.read()} if stale else set()
         for each in reversed(stale):
             if each.id in remaining_ids:
