@@ -1,4 +1,4 @@
-"""The agent that runs on each node, Orchestra's counterpart of the kubelet and kube-proxy.
+"""The node agent that runs on each node, Orchestra's counterpart of the kubelet and kube-proxy.
 
 It runs the node's pods, implements Services, and reports to a master (a control plane server). Restarts,
 probes and stopping of pods work without a master. Start reading at `agent.py`.

@@ -1,7 +1,8 @@
 """Installs masters and agents on machines, and keeps their processes running.
 
-A master is Orchestra's control plane process, and an agent runs on each node, like the kubelet. Throughout
-this package, a machine's "roles" say which of the two it runs. The command line is the main caller.
+A master is Orchestra's control plane process, and a node agent runs on each node, like the kubelet.
+Throughout this package, a machine's "roles" say which of the two it runs. The command line is the main
+caller.
 
 - `local` runs a whole cluster on this machine, for `orchestra up` and for tests. Start at `cluster.py`.
 - `fleet` installs and upgrades a cluster on other machines over SSH. Start at `launch.py`.

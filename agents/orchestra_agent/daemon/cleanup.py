@@ -1,4 +1,4 @@
-"""Cleans up after an agent that was killed: stops its containers and removes its network configuration.
+"""Cleans up after a node agent that was killed: stops its containers and removes its network configuration.
 
 The containers are children of the spawner, a separate process that outlives the agent, so the spawner is
 stopped too. `orchestra up` and `orchestra agent --reset` call this module, which does not import the agent

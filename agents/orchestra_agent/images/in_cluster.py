@@ -159,7 +159,7 @@ class ClusterImages(NodeImages):
 
     async def _find_peers(self, image_id: str) -> Sequence[str]:
         """Asks the master for the base URLs of other nodes that serve the layers of an image."""
-        # The gRPC stub is None while the agent has no connection to a master.
+        # The gRPC stub is None while the node agent has no connection to a master.
         if self._session.stub is None:
             return ()
         try:

@@ -1,4 +1,4 @@
-"""The agent's side of the puller, the child process that downloads and unpacks images.
+"""The node agent's side of the puller, the child process that downloads and unpacks images.
 
 The puller runs only while there is work, so that its memory is returned to the operating system afterwards.
 `store.py` gives it jobs. The two processes exchange lines of JSON over the puller's standard input and

@@ -2,8 +2,8 @@
 
 Each image has a folder below DATA_DIR/images/records, with two JSON files. The process that pulls the image
 writes facts.json (METADATA_FILE) once: the image's id, which is REPOSITORY@DIGEST, its config and its layers.
-The agent writes use.json, and keeps updating it: the image's names, the time of its last use, and the pull
-secrets that give access to it.
+The node agent writes use.json, and keeps updating it: the image's names, the time of its last use, and the
+pull secrets that give access to it.
 """
 
 import json

@@ -1,7 +1,7 @@
 """Builds the Node conditions PodNetwork and PoliciesEnforced, which describe how a node's pods are connected.
 
-`node_network.py` calls these functions, and the agent reports the results in the Node's status. A node has a
-pod network if its pods get addresses of their own. docs/network.md lists the reasons for users.
+`node_network.py` calls these functions, and the node agent reports the results in the Node's status. A node
+has a pod network if its pods get addresses of their own. docs/network.md lists the reasons for users.
 
 A `NetworkLayout` has the node's pod CIDR in each IP family. A `RoutingState` says how the pods of other nodes
 are reached: by direct routes or through the VXLAN tunnel. Its `error` is why these could not be set up, if

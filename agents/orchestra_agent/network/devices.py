@@ -14,7 +14,7 @@ address, so that no ARP or NDP is needed.
 repeats single steps when another program has undone them.
 
 `@netns.in_pod_network` runs a function in the network namespace that contains the pod network. That is the
-machine's own namespace, unless the agent is rootless.
+machine's own namespace, unless the node agent is rootless.
 """
 
 import array

@@ -21,7 +21,7 @@ log = get_logger("agent")
 
 # Debian's and Ubuntu's packages create this file when an update needs a reboot.
 _REQUIRED: Final = Path("/run/reboot-required")
-# The end of a line in /proc/self/cgroup if the agent runs as its systemd unit.
+# The end of a line in /proc/self/cgroup if the node agent runs as its systemd unit.
 _UNIT: Final = ":/system.slice/orchestra-agent.service"
 _POLL_SECONDS: Final = 60.0
 _COMMAND_TIMEOUT_SECONDS: Final = 600.0

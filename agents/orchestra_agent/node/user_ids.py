@@ -1,4 +1,4 @@
-"""The agent's user id on the host, and the ids that it can use in its user namespace.
+"""The node agent's user id on the host, and the ids that it can use in its user namespace.
 
 A rootless agent, which an unprivileged user has started, enters a user namespace in which it is root. So
 `os.geteuid()` does not show whether the agent has real root privileges; `host_uid` does.

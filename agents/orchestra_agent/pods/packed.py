@@ -36,7 +36,7 @@ class PackedPod:
         return wire.PodReport.FromString(self._report)
 
     def unpack(self) -> PodWorker:
-        """Rebuilds the pod's worker, which continues as it would after a restart of the agent."""
+        """Rebuilds the pod's worker, which continues as it would after a restart of the node agent."""
         text = zlib.decompress(self._checkpoint).decode()
         # `machine` is the state machine of the pod's lifecycle, and `backoff` has its crash-loop delays.
         machine, pod, ports = checkpoint.load(text, self._context.backoff)

@@ -1,4 +1,4 @@
-"""The agent's container runtime: the role that containerd and runc have for a kubelet.
+"""The node agent's container runtime: the role that containerd and runc have for a kubelet.
 
 Start reading at `contract`, which defines the interface `Runtime`. `local` implements it by requests to the
 spawner, a separate process that is the parent of every container (see the package `spawner`). `launcher`

@@ -1,4 +1,4 @@
-"""The agent's connection to its spawner, the process that runs the node's containers.
+"""The node agent's connection to its spawner, the process that runs the node's containers.
 
 It carries frames (a length of 4 bytes, then the content) and the file descriptors that the spawner passes
 with them. asyncio's own streams would drop the descriptors. `client.py` uses this connection to send requests

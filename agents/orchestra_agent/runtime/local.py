@@ -1,4 +1,4 @@
-"""Implements `contract.Runtime`, the agent's container runtime, by requests to the node's spawner.
+"""Implements `contract.Runtime`, the node agent's container runtime, by requests to the node's spawner.
 
 The spawner is a separate process that is the parent of every container, and outlives the agent. An agent of
 another version upgrades it in place when it connects. If that fails, the agent works with the older spawner,

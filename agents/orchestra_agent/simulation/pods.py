@@ -1,8 +1,8 @@
 """The pods of one simulated node (see `agents.py`): their addresses, statuses and Events.
 
 Simulated nodes serve to benchmark the masters (the control plane servers), and share the CPU with them. To
-keep pods cheap, the agent's real pod state machine runs only once for each distinct pod spec. Its result is a
-prototype, and every pod gets a copy with its own name, addresses and timestamps.
+keep pods cheap, the node agent's real pod state machine runs only once for each distinct pod spec. Its result
+is a prototype, and every pod gets a copy with its own name, addresses and timestamps.
 
 That state machine takes inputs from the module `events`, which are not Kubernetes Events, and returns
 `instructions` for the agent. A PodReport is the message in which an agent sends a pod's status to a master.

@@ -1,7 +1,7 @@
 """The Backups gRPC service: the parts of a cluster backup that are not in the key-value store.
 
 Those parts are called *items*. An item is either a blob of an image in the built-in registry of the masters
-(the control plane servers), or the data of a PersistentVolume, which the agent (like the kubelet) on the
+(the control plane servers), or the data of a PersistentVolume, which the node agent (like the kubelet) on the
 volume's node exports. The command line calls the service to save and restore backups. The *leader*, the
 master that runs the controllers, uses `BackupsService.parts` for scheduled backups.
 

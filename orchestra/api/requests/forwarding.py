@@ -1,9 +1,9 @@
 """Forwards gRPC calls from a follower to the leading master, without decoding their messages.
 
-Only the leader has the agents' sessions (one long stream from each node), so only it can serve logs, exec,
-metrics and the like. A forwarded call impersonates the original caller, whom the context variable CALLER
-holds. A master can run as several processes. Only one of them, called the control plane process, then has the
-sessions, and the master's other processes use this module to forward calls to it.
+Only the leader has the node agents' sessions (one long stream from each node), so only it can serve logs,
+exec, metrics and the like. A forwarded call impersonates the original caller, whom the context variable
+CALLER holds. A master can run as several processes. Only one of them, called the control plane process, then
+has the sessions, and the master's other processes use this module to forward calls to it.
 """
 
 import asyncio

@@ -134,7 +134,7 @@ def _check_settings(host: InventoryHost) -> None:
     """Validates the flags that the inventory gives a host's master and agent. Raises: UsageError."""
     for role, settings, flags in (
         (MASTER, host.master, master_flags.FLAGS),
-        # `agent_flags` leaves out the node labels that an agent may not set on its own Node.
+        # `agent_flags` leaves out the node labels that a node agent may not set on its own Node.
         (AGENT, agent_flags(host), agent.FLAGS),
     ):
         where = f"the {role} of {host.target}"

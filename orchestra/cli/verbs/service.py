@@ -142,7 +142,7 @@ def _uninstall(session: Session) -> int:
 
 
 def _supervise(session: Session) -> int:
-    """Replaces this process with the supervisor, which runs the master or the agent as its child."""
+    """Replaces this process with the supervisor, which runs the master or the node agent as its child."""
     from orchestra.hosts.services.supervised import SupervisedService
 
     service = _installed_service(session)

@@ -1,4 +1,4 @@
-"""The leader's side of the agents: their sessions, the updates that they are sent, and their reports.
+"""The leader's side of the node agents: their sessions, the updates that they are sent, and their reports.
 
 An agent runs on each node, like a kubelet. Its *session* is the one long-lived gRPC stream that it keeps open
 to the leader, which is the master (control plane server) that runs the controllers. The leader sends

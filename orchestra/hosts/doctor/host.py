@@ -207,7 +207,7 @@ def _firewall_findings(facts: MachineFacts) -> Iterator[Finding]:
     """Yields a finding for each firewall tool whose rules drop pods' packets."""
     # `facts.firewalls` has the chains that drop packets by default. A chain's `owner` is the tool that
     # manages it, and `has_pod_rule` is whether its table already has a rule for pods' traffic. Chains of
-    # iptables, Docker and ufw are ignored, because the agent adds its own rules to them.
+    # iptables, Docker and ufw are ignored, because the node agent adds its own rules to them.
     closed = [
         each for each in facts.firewalls if each.owner in ("nftables", "firewalld") and not each.has_pod_rule
     ]

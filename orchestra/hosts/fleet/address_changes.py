@@ -3,8 +3,8 @@
 `orchestra fleet up`, which installs a cluster on the hosts that an inventory file lists, calls it. Masters
 (the control plane) know each other by address, and agents (one on each node) remember the masters' addresses.
 Both are restarted over SSH with a temporary flag in their settings that gives them the new addresses:
-`initial-cluster` for a master, and `master` for an agent. MASTER and AGENT name these two services of a host,
-and `configure` writes a service's settings file. `fleet.cluster` queries the running cluster.
+`initial-cluster` for a master, and `master` for a node agent. MASTER and AGENT name these two services of a
+host, and `configure` writes a service's settings file. `fleet.cluster` queries the running cluster.
 
 `fleet.remotes` has all hosts, and `fleet.working` those on which this command has not failed so far. A host's
 `installed` describes the installation that is on the host now, and its `desired_*` methods return what the

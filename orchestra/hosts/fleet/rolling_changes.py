@@ -67,7 +67,7 @@ class RollingChanges:
         fleet = self.fleet
         # Each upgraded host, with the release that it ran before.
         upgraded = list[tuple[RemoteHost, str]]()
-        # Hosts with only an agent come first, then the masters, and the one that leads them last.
+        # Hosts with only a node agent come first, then the masters, and the one that leads them last.
         for remote in await fleet.in_restart_order(targets):
             # `fallback` is set only if an earlier command was interrupted before its health check had passed.
             # It names the release that the host ran before that command.

@@ -5,7 +5,7 @@ Python cannot unload modules. So `up` "hibernates": it saves the state of its cl
 locks. When there is work, the waiter executes `orchestra.cli.verbs.up_resume`, which loads the state and does
 the work. Then it hibernates again.
 
-The work is to restart a master or an agent that has exited, to stop the cluster on Ctrl-C, or to download
+The work is to restart a master or a node agent that has exited, to stop the cluster on Ctrl-C, or to download
 HAProxy when the cluster gets its first "route", an HTTP rule of an Ingress or a Gateway.
 """
 

@@ -88,7 +88,7 @@ def _is_pending(node: core.Node, condition: core.NodeCondition, data_dir: Path |
 
             return not ImageStoreLayout(data_dir / node.metadata.name / "images").has_images_without_id_maps
         # The message is also outdated if it names a problem of the machine that has been fixed since, or if
-        # it ends with NOT_ROOT ("the agent does not run as root"), which is typical of Orchestra 0.4.0.
+        # it ends with NOT_ROOT ("the node agent does not run as root"), which is typical of Orchestra 0.4.0.
         return message_text.endswith(NOT_ROOT) or rootless.is_problem_fixed(message_text)
     return NO_RANGE in message_text
 

@@ -1,4 +1,4 @@
-"""A helper program that converts the YAML configuration file of a master or an agent to JSON.
+"""A helper program that converts the YAML configuration file of a master or a node agent to JSON.
 
 Such a file has one `FLAG: VALUE` entry for each command-line flag. `cli/daemons` runs this program as a
 subprocess, by this module's name, so that the YAML parser never occupies an agent's memory. It reads the file

@@ -1,4 +1,4 @@
-"""The paths, time limits and environment of a master or an agent that runs as a system service.
+"""The paths, time limits and environment of a master or a node agent that runs as a system service.
 
 A "role" is one of the two programs: "master" (the control plane) or "agent" (which runs on each node).
 Three commands share these definitions: `orchestra service` manages this machine's services, `orchestra fleet`

@@ -1,4 +1,4 @@
-"""The interface through which `orchestra service` manages a master or an agent under any init system.
+"""The interface through which `orchestra service` manages a master or a node agent under any init system.
 
 A "service" here is a system service, not a Kubernetes Service, and its "role" is "master" or "agent". Its
 `ServiceLayout` has the role and the paths of the service's files. The implementations are in `systemd.py`

@@ -1,7 +1,7 @@
 """The state file of Orchestra's own service supervisor, and functions that signal the processes named in it.
 
-On a machine without systemd, a supervisor process (`supervisor.py`) runs a master or an agent as its child,
-and writes this file. `orchestra service` reads it to report the status, and to stop both processes.
+On a machine without systemd, a supervisor process (`supervisor.py`) runs a master or a node agent as its
+child, and writes this file. `orchestra service` reads it to report the status, and to stop both processes.
 
 Processes are named by an "identity" (see `process_identity`) and not by a pid, since pids are reused.
 

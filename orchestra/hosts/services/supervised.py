@@ -1,4 +1,4 @@
-"""Implements `orchestra service`, which keeps a master or an agent running, on machines without systemd.
+"""Implements `orchestra service`, which keeps a master or a node agent running, on machines without systemd.
 
 There, Orchestra's own supervisor process (`supervisor.py`) runs the master or agent as its child, and cron or
 OpenRC starts that supervisor at boot. The classes here run in the command line's process. They learn about

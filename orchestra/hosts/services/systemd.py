@@ -1,4 +1,4 @@
-"""Implements `orchestra service` on machines with systemd, where a master or an agent runs as a unit."""
+"""Implements `orchestra service` on machines with systemd, where a master or a node agent runs as a unit."""
 
 from collections.abc import Mapping
 from pathlib import Path

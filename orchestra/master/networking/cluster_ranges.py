@@ -190,7 +190,7 @@ class MasterNetwork:
         own = new.metadata.uid[-12:]
         blocks = (*ranges.pods, *ranges.services)
         self._reservations.hold(own, blocks)
-        # Routes with a gateway do not count, since they may be an agent's routes to other nodes' pods.
+        # Routes with a gateway do not count, since they may be a node agent's routes to other nodes' pods.
         if why := range_choice.describe_overlap(
             ranges, [each for each in machine_networks.routes() if each.is_direct]
         ):

@@ -25,7 +25,7 @@ _MACHINE_ALPN: Final = bytes([len(MACHINE_PROTOCOL)]) + MACHINE_PROTOCOL.encode(
 
 
 def is_from_agent_or_master(first_bytes: bytes, is_secure: bool) -> bool:
-    """Returns whether a connection looks like that of an agent or a master.
+    """Returns whether a connection looks like that of a node agent or a master.
 
     In a cluster without TLS (`is_secure` is False), the result is True for every gRPC connection. The result
     only chooses a process, and each process authenticates every caller. So a substring search is enough, and

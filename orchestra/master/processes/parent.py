@@ -206,7 +206,7 @@ class Parent:
     async def _move_control_plane(self, address: str) -> None:
         """Makes the child at `address` the control plane, in place of this process's or of a dead child's."""
         if self._stop_local_control_plane is not None and not self._control_plane_moved.is_set():
-            # Send GOAWAY, so that the agents and masters that are connected here open new connections.
+            # Send GOAWAY, so that the node agents and masters that are connected here open new connections.
             self._engine.drain_connections()
             await run_to_completion(self._stop_local_control_plane())
             # Elections avoid a master that is "cold", meaning that its informer caches are still filling. The

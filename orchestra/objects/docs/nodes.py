@@ -1,7 +1,8 @@
 """Field documentation for the types (protobuf messages) that are nested in a Node.
 
 `orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself. The agent is Orchestra's counterpart of the kubelet.
+name. The field name "" describes the message itself. The node agent is Orchestra's counterpart of the
+kubelet.
 """
 
 from collections.abc import Mapping

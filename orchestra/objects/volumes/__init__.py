@@ -5,8 +5,8 @@ created (a *provisioned* volume) is a `local` PersistentVolume with the annotati
 affinity names that node, and changes when the volume moves.
 
 A provisioned volume has a *home folder*, and its `spec.local.path` is the subfolder `data` of that. The path
-is relative to the agent's data directory, unless the StorageClass has the parameter `folder`. The rest of the
-home folder, such as snapshots, belongs to the volume too, and is erased with it.
+is relative to the node agent's data directory, unless the StorageClass has the parameter `folder`. The rest
+of the home folder, such as snapshots, belongs to the volume too, and is erased with it.
 
 The *holders* of a volume are the nodes that have its data or a copy. The master that runs the controllers
 sends a PersistentVolume object to the agents of its holders, and of the nodes whose pods use it.

@@ -38,7 +38,8 @@ REPLICA: Final = "replica"
 # there. That data is set aside as a snapshot whose name has this prefix.
 SET_ASIDE: Final = "set-aside-"
 SNAPSHOTS_MAX: Final = 64
-# The controller recognizes by this text in an agent's error that the node lacks the disk space for a copy.
+# The controller recognizes by this text in a node agent's error that the node lacks the disk space for a
+# copy.
 NO_ROOM: Final = "the copy does not fit"
 
 # Subfolders of a volume's home folder, beside its data. They hold the last complete copy of the data, the

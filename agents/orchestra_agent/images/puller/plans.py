@@ -20,7 +20,7 @@ from orchestra.images.oci.platforms import Platform
 from orchestra_agent.images.contract import ImageConfig
 from orchestra_agent.images.puller.limits import LAYER_BYTES_MAX, LAYERS_MAX
 
-# The limit for the parts of the config that the agent keeps in memory.
+# The limit for the parts of the config that the node agent keeps in memory.
 _CONFIG_BYTES_MAX: Final = 1 << 20
 _CONFIG_KEYS: Final = (
     "os rootfs diff_ids config Entrypoint Cmd Env WorkingDir User StopSignal Volumes ExposedPorts Labels"

@@ -87,5 +87,6 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
     with (folder / METADATA_FILE).open("w") as file:
         # `tree.finish` sets the directories' modes and times. It returns two lists for the metadata: the
         # directories that have no entry of their own in the archive, and those that contain whiteouts.
-        # `is_opaque` is written only so that an agent that is downgraded to 0.4.0 can still read this file.
+        # `is_opaque` is written only so that a node agent that is downgraded to 0.4.0 can still read this
+        # file.
         json.dump({"size_bytes": size_bytes, "is_opaque": False, **tree.finish()}, file)

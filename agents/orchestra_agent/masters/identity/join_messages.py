@@ -1,4 +1,4 @@
-"""The input and the exit codes of `join.py`, the subprocess with which an agent joins a cluster."""
+"""The input and the exit codes of `join.py`, the subprocess with which a node agent joins a cluster."""
 
 from enum import IntEnum
 from typing import NamedTuple

@@ -1,8 +1,8 @@
 """Joins a node to a cluster: generates its key, requests a certificate from a master, and stores both.
 
-This code runs in the subprocess `join.py`, which the agent starts. The node authenticates with a join string,
-which contains a token and the public key (the pin) of the cluster's certificate authority. Without a join
-string it calls in plain text, which only a master on the same machine accepts.
+This code runs in the subprocess `join.py`, which the node agent starts. The node authenticates with a join
+string, which contains a token and the public key (the pin) of the cluster's certificate authority. Without a
+join string it calls in plain text, which only a master on the same machine accepts.
 """
 
 import json

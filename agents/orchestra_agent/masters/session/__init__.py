@@ -1,4 +1,4 @@
-"""The agent's session with the leading master (the one that runs the controllers), over one gRPC stream.
+"""The node agent's session with the leading master (the one that runs the controllers), over one gRPC stream.
 
 Updates come in, such as the pods that the node should run, and reports go out, such as those pods' statuses.
 

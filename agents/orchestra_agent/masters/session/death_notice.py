@@ -1,6 +1,6 @@
 """Prepares the death notice: a gRPC call that tells a master that the agent has died but its pods still run.
 
-The spawner, which is the parent process of all containers and outlives the agent, sends the notice. The
+The spawner, which is the parent process of all containers and outlives the node agent, sends the notice. The
 master then waits for a new agent instead of replacing the node's pods. The spawner has no gRPC library, so
 the agent encodes the call in advance, as all the bytes that the client sends on one HTTP/2 connection.
 

@@ -1,4 +1,4 @@
-"""The interface through which the session, the agent's gRPC stream to the leader, calls the agent.
+"""The interface through which the session, the node agent's gRPC stream to the leader, calls the agent.
 
 The leader is the master that runs the controllers. `daemon/master_handler.py` implements the interface for a
 real agent, and `simulation/agents.py` for benchmarks. The messages are defined in `agent_v1.proto`. A handler

@@ -1,4 +1,4 @@
-"""The agent's session with the leading master: one bidirectional gRPC stream, reopened whenever it ends.
+"""The node agent's session with the leading master: one bidirectional gRPC stream, reopened whenever it ends.
 
 The masters are the control plane's servers. One of them, the leader, runs the controllers, and the others are
 followers. `daemon/parts.py` creates the session. Each stream starts with the agent's Register message, which

@@ -1,4 +1,4 @@
-"""Queues the agent's reports to the master, and sends them in batches.
+"""Queues the node agent's reports to the master, and sends them in batches.
 
 All parts of the agent add to one `AgentOutbox`. `stream.py` calls `send` while the agent has a gRPC stream to
 the leader (the master that runs the controllers). Each reconnection opens a new stream, which uses the same

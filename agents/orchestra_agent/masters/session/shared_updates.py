@@ -1,4 +1,4 @@
-"""Decodes the updates that the master sends to all agents alike, and lets a new session resume them.
+"""Decodes the updates that the master sends to all node agents alike, and lets a new session resume them.
 
 The shared objects are Services, EndpointSlices, and the nodes' IPs and pod CIDRs. The master encodes their
 changes once for all agents, as a compressed `Pack` in which each EndpointSlice is a binary patch. It adds a

@@ -1,4 +1,4 @@
-"""Serves one stream of the agent's session with the leader: one gRPC call of `Agents.Session`.
+"""Serves one stream of the node agent's session with the leader: one gRPC call of `Agents.Session`.
 
 The leader is the master that runs the controllers. Another master may relay the session to it.
 `master_session.py` creates a `SessionStream` for each attempt. The agent first sends Register, and after the

@@ -1,4 +1,4 @@
-"""Reserves an agent's block of loopback addresses, 127.<number>.0.0/16, and frees ports in it for pods.
+"""Reserves a node agent's block of loopback addresses, 127.<number>.0.0/16, and frees ports in it for pods.
 
 On a node without a pod network, the agent's proxy serves Services at addresses in this block. Several agents
 may run on one machine, so each reserves its block by binding an abstract Unix socket, which the kernel

@@ -4,7 +4,7 @@
 module computes the proxy's routes, provides the names for pods' /etc/hosts, and records Events that tell
 users the addresses.
 
-An agent without root keeps its pod network in a separate network namespace, so that other programs on the
+A node agent without root keeps its pod network in a separate network namespace, so that other programs on the
 machine cannot reach pod addresses. Such a pod network is called *hidden*. `netns.pod_network.internal_ranges`
 has its pod CIDRs, and is empty on all other nodes.
 

@@ -1,4 +1,4 @@
-"""The interfaces that the ingress proxy needs from the rest of the agent to run HAProxy in static pods.
+"""The interfaces that the ingress proxy needs from the rest of the node agent to run HAProxy in static pods.
 
 The ingress proxy is the node's HTTP proxy for Ingresses and Gateways. Its "routes" are the rules by which it
 forwards requests.

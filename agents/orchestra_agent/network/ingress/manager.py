@@ -6,8 +6,9 @@ certificates. `loader.py` creates the `IngressManager` with the first piece. On 
 is not root, the pod network is in a separate network namespace. On such a node a second HAProxy, the relay,
 listens on the machine's ports and forwards connections to the proxy (see `relay.py`).
 
-The proxy keeps running when the agent restarts, and its configuration may be newer than the routes that the
-agent then loads from disk. So it is left unchanged until a master has sent the current routes and Services.
+The proxy keeps running when the node agent restarts, and its configuration may be newer than the routes that
+the agent then loads from disk. So it is left unchanged until a master has sent the current routes and
+Services.
 """
 
 import asyncio

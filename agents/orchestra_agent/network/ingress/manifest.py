@@ -38,7 +38,7 @@ class ProxyEnvironment:
     program: HAProxyProgram
     # The folders, besides the system's own, that the pods need in order to run the program.
     program_folders: tuple[str, ...]
-    # Whether the pods can run as PROXY_USER_ID, and not as the agent's user.
+    # Whether the pods can run as PROXY_USER_ID, and not as the node agent's user.
     can_use_own_user: bool
     # Whether the node runs containers in Linux namespaces.
     is_isolated: bool

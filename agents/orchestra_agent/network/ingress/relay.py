@@ -4,10 +4,10 @@ The ingress proxy is the HAProxy that serves Ingresses and Gateways on this node
 ports that it serves. A `DesiredConfig` has everything that it should serve, including a listener (the
 addresses to bind) for each front.
 
-If the agent is not root, its pods are in a separate network namespace, the pod network. Without root, one
-HAProxy cannot both listen in the machine's namespace and connect to pods in the other. So the proxy runs in
-the pod network, and the relay listens on the machine's ports. They are connected by one Unix socket for each
-front, on which the PROXY protocol carries the client's address. `manager.py` runs both.
+If the node agent is not root, its pods are in a separate network namespace, the pod network. Without root,
+one HAProxy cannot both listen in the machine's namespace and connect to pods in the other. So the proxy runs
+in the pod network, and the relay listens on the machine's ports. They are connected by one Unix socket for
+each front, on which the PROXY protocol carries the client's address. `manager.py` runs both.
 """
 
 import hashlib

@@ -1,8 +1,8 @@
 """Holds the ingress proxy's requests for Services that are scaled to zero, until a pod listens again.
 
-In HAProxy, each backend of such a Service has a backup server: a Unix socket of the agent. HAProxy connects
-there only while the backend has no endpoint, after it has applied the route's rules to the request. The agent
-holds that connection without reading from it, and asks the master to scale the workload up.
+In HAProxy, each backend of such a Service has a backup server: a Unix socket of the node agent. HAProxy
+connects there only while the backend has no endpoint, after it has applied the route's rules to the request.
+The agent holds that connection without reading from it, and asks the master to scale the workload up.
 
 Once a pod listens, the agent releases the request: it splices the connection to a special frontend of
 HAProxy, which sends the request to a pod. So the agent needs no HTTP and no TLS, and pods see the proxy's

@@ -1,8 +1,8 @@
 """Creates and enters network namespaces, and records which namespace contains the node's pod network.
 
-An agent that runs as root keeps the pod network (the host ends of the veth pairs, the routes and the nftables
-rules) in the machine's own namespace. A rootless agent, which runs as an ordinary user, keeps it in a
-separate namespace, while the agent itself stays in the machine's. Code that touches the pod network uses
+A node agent that runs as root keeps the pod network (the host ends of the veth pairs, the routes and the
+nftables rules) in the machine's own namespace. A rootless agent, which runs as an ordinary user, keeps it in
+a separate namespace, while the agent itself stays in the machine's. Code that touches the pod network uses
 `in_pod_network`, and so works in both cases.
 
 Namespaces are passed around as file descriptors. A socket stays in the namespace in which it was created.

@@ -1,7 +1,7 @@
 """Lists the machine's listening sockets from /proc/net, and finds the program that listens on a port.
 
-The agent uses it to detect and report conflicts between node ports or hostPorts and other programs, and to
-find what still listens on the node's old address after that address has changed.
+The node agent uses it to detect and report conflicts between node ports or hostPorts and other programs, and
+to find what still listens on the node's old address after that address has changed.
 
 Source: proc(5), /proc/net/tcp; the kernel's tcp_ipv4.c.
 """

@@ -69,7 +69,7 @@ def try_lock_name(name: str) -> socket.socket | None:
     """Takes a lock that is shared between processes, by binding an abstract Unix socket with this name.
 
     Returns the socket, which holds the lock until it is closed, or None if the name is already bound.
-    The agents on one machine reserve a port among themselves by locking a name that contains its number.
+    The node agents on one machine reserve a port among themselves by locking a name that contains its number.
     """
     lock = socket.socket(socket.AF_UNIX)
     try:

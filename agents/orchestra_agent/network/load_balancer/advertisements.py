@@ -14,11 +14,12 @@ from orchestra_agent.network.load_balancer.election import Advertisement
 # The EtherType of advertisements: IEEE 802's "local experimental 1".
 ETHER_TYPE = 0x88B5
 
-# The header has the magic number (which includes the version), `sender` (the agent's random id), `silence`,
-# and the number of blocks. Advertisements are sent at a fixed interval, and `silence` is for how many of
-# these intervals the sender's interface has received nothing. If two agents hold the same address, the one
-# with the longer silence gives it up, because it was cut off. Each block that follows has the length of its
-# prefix in bytes, the prefix, and the bitmap: a big-endian number whose bit N stands for the last byte N.
+# The header has the magic number (which includes the version), `sender` (the node agent's random id),
+# `silence`, and the number of blocks. Advertisements are sent at a fixed interval, and `silence` is for how
+# many of these intervals the sender's interface has received nothing. If two agents hold the same address,
+# the one with the longer silence gives it up, because it was cut off. Each block that follows has the length
+# of its prefix in bytes, the prefix, and the bitmap: a big-endian number whose bit N stands for the last byte
+# N.
 _HEADER: Final = struct.Struct("!4sQHB")
 _MAGIC: Final = b"OLB1"
 _BITMAP_BYTES: Final = 32

@@ -51,7 +51,7 @@ class Announcer:
 
     Without LoadBalancer Services it has no socket, thread or timer. `address` returns the node's address, and
     `record` records an Event about a Service. `alarm` is called when another node that holds an address seems
-    unreachable, so that the agent checks its network paths to other nodes at once. `is_healthy` returns
+    unreachable, so that the node agent checks its network paths to other nodes at once. `is_healthy` returns
     whether the node's nftables rules for Services are up to date and work.
     """
 

@@ -1,4 +1,4 @@
-"""Elects the node that answers ARP and NDP for each LoadBalancer address, among the agents on one link.
+"""Elects the node that answers ARP and NDP for each LoadBalancer address, among the node agents on one link.
 
 This is a state machine without I/O, which `speaker.py` drives. As in VRRP without preemption (RFC 9568), the
 *holder* of an address broadcasts an *advertisement* at every interval, which the other agents remember as its

@@ -1,7 +1,7 @@
 """The raw sockets with which a node announces LoadBalancer addresses on one Ethernet interface (*link*).
 
 The link's *speaker* (`speaker.py`, named as in MetalLB) uses them to answer ARP and NDP, and to exchange
-*advertisements*, by which the agents elect the node that *holds* each address, and so answers for it. A
+*advertisements*, by which the node agents elect the node that *holds* each address, and so answers for it. A
 *sibling* is another agent on the same machine. `Blocks` is a set of addresses: it maps a prefix (an address
 without its last byte) to a bitmap, in which bit N stands for the address whose last byte is N.
 

@@ -1,8 +1,8 @@
 """Answers ARP and NDP on one Ethernet interface (*link*), for this node's LoadBalancer addresses.
 
 `announcer.py` starts a *speaker*, as MetalLB calls it, on each link that has such addresses. The speaker
-drives the election (`election.py`) in which the agents choose one *holder* for each address. They do so by
-sending *advertisements* to each other, while an *announcement* is a gratuitous ARP or NDP message to the
+drives the election (`election.py`) in which the node agents choose one *holder* for each address. They do so
+by sending *advertisements* to each other, while an *announcement* is a gratuitous ARP or NDP message to the
 link's other machines. A *sibling* is another agent on this machine.
 
 `Blocks` is a set of addresses, stored as a dict from a prefix (an address without its last byte) to a bitmap.

@@ -1,10 +1,10 @@
 """Keeps a node's nftables tables in sync with the cluster's Services and with hostPorts, like kube-proxy.
 
 A frontend is an address, protocol and port that clients connect to. Its owner is a Service, a pod with
-hostPorts, or another part of the agent, such as its DNS server. `KernelServices` records which owners have
-changed, has `Ruleset` compute the commands for them, and runs `nft`. It also watches netlink notifications,
-and rewrites the tables if another program changes them. `NodeNetwork` sets the layout (the node's address
-ranges and device names), and calls `sync` after each batch of updates from the control plane.
+hostPorts, or another part of the node agent, such as its DNS server. `KernelServices` records which owners
+have changed, has `Ruleset` compute the commands for them, and runs `nft`. It also watches netlink
+notifications, and rewrites the tables if another program changes them. `NodeNetwork` sets the layout (the
+node's address ranges and device names), and calls `sync` after each batch of updates from the control plane.
 
 A frontend's `NatTarget` says where its connections go, and which clients may connect. The `catalog` is the
 node's copy of all Services and EndpointSlices. A flow is an entry of the kernel's connection tracking. A UDP

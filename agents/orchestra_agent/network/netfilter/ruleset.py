@@ -126,7 +126,7 @@ class Ruleset:
     def take_transaction(self) -> Transaction:
         """Returns the transaction for all changes since the last call."""
         if self._pending.commands:
-            # Refill the marker chain. The agent takes an empty one as a sign that the table was flushed.
+            # Refill the marker chain. The node agent takes an empty one as a sign that the table was flushed.
             for version in self.versions:
                 self._emit("add rule", version, f"{self.epoch} return")
         transaction, self._pending = self._pending, Transaction()

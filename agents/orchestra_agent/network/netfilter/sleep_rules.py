@@ -48,7 +48,7 @@ def sleep_table(names: KernelNames, version: int) -> str:
     chain {QUEUE_CHAIN} {{
     }}
     chain {HOLDING_CHAIN} {{
-        # A flood must not keep the agent busy, or crowd the packets of other Services out of the queue.
+        # A flood must not keep the node agent busy, or crowd the packets of other Services out of the queue.
         update @held_pace {{ {destination} limit rate over 1000/second burst 1024 packets }} drop
         update @waking {{ {destination} }}
         jump {QUEUE_CHAIN}

@@ -1,7 +1,7 @@
 """Delays the shutdown of a pod until it has begun to respond on each TCP connection that it has received.
 
 A server that closes its listening socket on SIGTERM resets the connections that it has not accepted yet. So
-the agent waits here after the pod has been removed from its Services, and before it sends SIGTERM.
+the node agent waits here after the pod has been removed from its Services, and before it sends SIGTERM.
 
 Source: sock_diag(7), struct tcp_info in linux/tcp.h.
 """

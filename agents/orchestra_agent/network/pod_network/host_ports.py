@@ -76,8 +76,9 @@ class PortReservations:
         self._terminating: set[HostPortKey] = set()
         # Completes when the next hostPort is removed. None until a caller waits for that.
         self._next_removal: asyncio.Future[None] | None = None
-        # Called with all hostPorts whenever they have changed. The agent also does kube-proxy's job, and uses
-        # this to stop listening on kube-proxy's health ports (such as 10256) when a pod needs one of them.
+        # Called with all hostPorts whenever they have changed. The node agent also does kube-proxy's job, and
+        # uses this to stop listening on kube-proxy's health ports (such as 10256) when a pod needs one of
+        # them.
         self.on_host_ports_changed: Callable[[Iterable[HostPortKey]], None] = lambda host_ports: None
 
     def add_host_port(self, address: str, port: int, protocol: str, *, running: bool = False) -> None:

@@ -27,8 +27,8 @@ from orchestra_agent.network.policies.sets import SetsConnection
 class TableInstaller:
     """One table and its model.
 
-    The table's name is random. So after a restart of the agent, a write that the old process still had under
-    way cannot change the new process's table.
+    The table's name is random. So after a restart of the node agent, a write that the old process still had
+    under way cannot change the new process's table.
     """
 
     def __init__(self, layout: NetworkLayout, sets: SetsConnection) -> None:

@@ -1,4 +1,4 @@
-"""The agent's interface to NetworkPolicy enforcement. It loads the enforcer when the node gets a policy.
+"""The node agent's interface to NetworkPolicy enforcement. It loads the enforcer when the node gets a policy.
 
 The enforcer installs the policies as nftables rules. The rest of the agent reports pods and the master's
 updates here, and calls `enforce` before a pod's first process starts. Until there is a policy, this only

@@ -1,4 +1,4 @@
-"""The agent's model of its nftables table for NetworkPolicies. It computes the elements to write.
+"""The node agent's model of its nftables table for NetworkPolicies. It computes the elements to write.
 
 `installer.py` passes in the desired state, and sends the resulting changes to the kernel. This module does no
 I/O. `table.py` explains the sets. The terms are:

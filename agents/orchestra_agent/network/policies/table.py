@@ -143,7 +143,8 @@ def _sets() -> str:
     """Returns the nft text that declares all sets and maps.
 
     The "sets of drops", such as `egress_dropped4`, count the packets that policies have denied. `ended4` and
-    `ended6` briefly list the open connections that the agent has cut because a policy change forbids them.
+    `ended6` briefly list the open connections that the node agent has cut because a policy change forbids
+    them.
     """
     text = """
     set ports { type classid . inet_proto . inet_service; }

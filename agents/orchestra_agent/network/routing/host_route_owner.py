@@ -1,7 +1,7 @@
 """Elects the node whose nftables rules serve the connections from the machine's own programs to cluster IPs.
 
 Several nodes may share a machine, each with its own rules and its own routes to the Service CIDRs. The rules
-of a node whose agent has died become stale. So the agents compete for a lock, which is an abstract Unix
+of a node whose agent has died become stale. So the node agents compete for a lock, which is an abstract Unix
 socket. The winner adds routes with a lower metric (see `node_routes.py`), so the kernel sends these
 connections to its node. The other agents connect to the socket, in order to notice when the winner exits.
 """

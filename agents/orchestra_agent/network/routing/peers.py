@@ -128,7 +128,7 @@ class PeerRoutes:
         """Sets the routes and the tunnel for these nodes, and returns how each node is reached.
 
         If `overrides` is None, they are recovered from the kernel's routes, so that they survive a restart of
-        the agent. The call blocks. Raises: OSError.
+        the node agent. The call blocks. Raises: OSError.
 
         `serves_host` means that this node's nftables rules handle the connections to cluster IPs from
         programs outside of pods. `host_route_owner.py` elects one node of each machine for that.

@@ -6,7 +6,7 @@ some time. This module is for nodes on which pods have their own IP addresses (a
 While a Service sleeps, the node's nftables rules send the first packet of each connection to a netfilter
 queue, and the holder asks the control plane to *wake* the Service, that is, to scale it up. Once the rules
 have an endpoint that listens, the packet traverses them again and is forwarded as usual. So no connection
-passes through the agent. If the agent dies, a held packet is lost and the client retransmits it.
+passes through the node agent. If the agent dies, a held packet is lost and the client retransmits it.
 
 `loader.py` creates the holder, and `KernelServices`, which writes the rules, calls `attach`, `release` and
 `detach`. `KernelServices.is_current` is true if it has written its nftables tables, and no other program has

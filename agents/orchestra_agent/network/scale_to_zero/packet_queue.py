@@ -66,7 +66,7 @@ _NFTA_TARGET_NAME = 1
 _NFTA_TARGET_REV = 2
 _NFTA_TARGET_INFO = 3
 
-# The agent gets this much of each packet, which has room for IPv6's extension headers.
+# The node agent gets this much of each packet, which has room for IPv6's extension headers.
 _COPIED_BYTES: Final = 256
 # IPv6's hop-by-hop options, routing, and destination options headers.
 _EXTENSION_HEADERS: Final = (0, 43, 60)

@@ -1,10 +1,10 @@
 """The node's side of scaling to zero: asks the master to wake Services, and reports their use.
 
 A Service *sleeps* while its workload is scaled to zero for lack of traffic, and waking it scales the workload
-up. Three parts of the agent *hold* its traffic meanwhile, that is, keep it waiting: `packet_holder.py` (where
-nftables rules serve the cluster IPs), the userspace proxy, and the ingress proxy. Each calls `wake` while it
-holds traffic, and registers a source of *idle times*: how long each Service has had no traffic. The master
-sends an IdleQuery before it puts a workload to sleep, and gets the minimum over these sources.
+up. Three parts of the node agent *hold* its traffic meanwhile, that is, keep it waiting: `packet_holder.py`
+(where nftables rules serve the cluster IPs), the userspace proxy, and the ingress proxy. Each calls `wake`
+while it holds traffic, and registers a source of *idle times*: how long each Service has had no traffic. The
+master sends an IdleQuery before it puts a workload to sleep, and gets the minimum over these sources.
 
 Services are named NAMESPACE/NAME here. The catalog is the node's copy of all Services and their endpoints. A
 session is one stream from the agent to the master, and the outbox queues the messages for it.

@@ -1,7 +1,7 @@
 """Builds the Events on a Service whose node port conflicts with another program on the node.
 
-If the agent's userspace proxy serves the node port, it cannot bind the port, and the other program wins. If
-nftables serves it, the rules intercept the packets, and the Service wins. `daemon/reporter.py` records the
+If the node agent's userspace proxy serves the node port, it cannot bind the port, and the other program wins.
+If nftables serves it, the rules intercept the packets, and the Service wins. `daemon/reporter.py` records the
 first kind of Event, and `netfilter/shadowed_ports.py` the second.
 
 A `RecordEvent` is the data of an Event: its type, reason and message, and a container's name, unused here.

@@ -1,4 +1,4 @@
-"""One TCP connection through the agent's userspace proxy: finds an endpoint, and copies bytes both ways.
+"""One TCP connection through the node agent's userspace proxy: finds an endpoint, and copies bytes both ways.
 
 `proxy.py` creates one for each client that it accepts. A connection has two *sides*: the socket to the
 client, and the socket to the endpoint (the backend). The *balancer* chooses among the endpoints of one port

@@ -44,8 +44,8 @@ class NodePortListeners:
         self._accept = accept
         self._receive = receive
         self._on_port = on_port
-        # Provides the TCP sockets. The default, `OwnSockets`, opens them in this process. The agent sets a
-        # provider that keeps them open across its own restarts.
+        # Provides the TCP sockets. The default, `OwnSockets`, opens them in this process. The node agent sets
+        # a provider that keeps them open across its own restarts.
         self.sockets: SocketProvider = OwnSockets()
         self._wanted: set[ProxyPort] = set()
         # The open ports. After an update, a wanted place is missing only if binding it has failed.

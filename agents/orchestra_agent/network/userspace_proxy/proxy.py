@@ -1,4 +1,4 @@
-"""The agent's userspace proxy: forwards TCP and UDP from ports of the node to the endpoints of Services.
+"""The node agent's userspace proxy: forwards TCP and UDP from ports of the node to the endpoints of Services.
 
 It serves what the node's nftables rules cannot: the node ports of some Services (see `serve_only`), and the
 host ports of a rootless agent. Where pods share the machine's network and cannot use cluster IPs,

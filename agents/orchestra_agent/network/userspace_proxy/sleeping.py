@@ -1,6 +1,7 @@
 """The userspace proxy's part in scaling to zero (docs/scale-to-zero.md).
 
-This proxy runs in the agent's process, and forwards the traffic of Services that nftables rules cannot serve.
+This proxy runs in the node agent's process, and forwards the traffic of Services that nftables rules cannot
+serve.
 
 A Service *sleeps* while its workload is scaled to zero. The proxy then holds its TCP connections and UDP
 datagrams, asks the master (the control plane) to scale the workload up, and delivers them once a pod listens.

@@ -37,7 +37,7 @@ def visible_paths() -> tuple[str, ...]:
     """Returns the allowed paths that exist on the node now, omitting those below another returned path."""
     paths = [f"{prefix}/{name}" for prefix in _PREFIXES for name in _BELOW_PREFIX]
     paths += [path for name in _IN_ETC for path in glob.glob(f"/etc/{name}")]
-    # A container inherits the agent's PATH, so its `python3` may be the Python that runs Orchestra.
+    # A container inherits the node agent's PATH, so its `python3` may be the Python that runs Orchestra.
     pythons = {sys.prefix, sys.base_prefix}
     paths += [
         f"{prefix}/{name}"

@@ -38,7 +38,7 @@ class PodResizer:
     """Allocates and applies the resources in one pod's manifest, once the node has room for them.
 
     state: the node's record of the pod and its containers, which also has the progress of a resize.
-    context: what the workers of all pods share, such as the container runtime and the agent's settings.
+    context: what the workers of all pods share, such as the container runtime and the node agent's settings.
     send: delivers an event to the pod's state machine.
     spawn: runs a coroutine as a background task of the pod's worker.
     on_change: called when the allocation or the progress of a resize may have changed.

@@ -181,7 +181,7 @@ class HandlerRunner:
 def _timed_out(command: Sequence[str], timeout_s: float) -> ProbeOutcome:
     """Returns the outcome of a handler that has timed out.
 
-    The message is the same whether the agent or the runtime notices the timeout, so that Events are
+    The message is the same whether the node agent or the runtime notices the timeout, so that Events are
     aggregated.
     """
     message = f"timed out after {timeout_s:g}s"

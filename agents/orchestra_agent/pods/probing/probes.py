@@ -45,7 +45,8 @@ class Prober:
         be executed, and then counts neither as a success nor as a failure.
     send: delivers a result to the pod's state machine. It raises MailboxClosed once the machine accepts no
         more events.
-    was_paused: whether the pod's processes were paused at any moment since the given `loop.time()`. The agent
+    was_paused: whether the pod's processes were paused at any moment since the given `loop.time()`. The node
+    agent
         pauses a pod briefly while it copies one of the pod's volumes, and a failure then is not reported.
     """
 

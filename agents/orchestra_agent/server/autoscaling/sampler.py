@@ -29,7 +29,7 @@ _BUSY_NS: Final = NS_PER_MS
 _USAGE_CHANGE: Final = 0.02
 # Regardless of the two rules above, the working set is never older than this.
 _MEMORY_AGE_NS_MAX: Final = 15 * NS_PER_SECOND
-# The most containers whose CPU file stays open. The agent may be limited to 1,024 file descriptors.
+# The most containers whose CPU file stays open. The node agent may be limited to 1,024 file descriptors.
 _OPEN_MAX: Final = 200
 # Without cgroups, a sample scans every process of the machine. The pause after it is this many times as long.
 _SCAN_PAUSE_FACTOR: Final = 50

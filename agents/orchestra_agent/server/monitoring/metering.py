@@ -4,7 +4,7 @@ Masters send them for the metrics API, the kubelet's monitoring endpoints and th
 `detail` selects what to measure, and the other modules of this package measure it:
 
 - RATES: the pods' usage over a recent window.
-- HEALTH: never arrives here. The master answers it itself, if the agent is connected.
+- HEALTH: never arrives here. The master answers it itself, if the node agent is connected.
 - TOTALS: the node's counters, and the CPU time, memory and number of processes of each pod and container.
 - COUNTERS: those, and also the cgroups' statistics and the usage of disks and the network.
 - SUMMARY: the rates and all counters.

@@ -1,4 +1,4 @@
-"""The copier: a short-lived child process of the agent that copies the directories of PersistentVolumes.
+"""The copier: a short-lived child process of the node agent that copies the directories of PersistentVolumes.
 
 The leading master (the control plane server that runs the controllers) sends the agent `CopyCommand` messages
 to move, replicate, snapshot, back up and restore local volumes. `server/streams/volume_copies.py` starts one

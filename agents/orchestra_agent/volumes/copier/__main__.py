@@ -1,4 +1,4 @@
-"""The entry point of the copier, the agent's child process that runs one command on a PersistentVolume.
+"""The entry point of the copier, the node agent's child process that runs one command on a PersistentVolume.
 
 A command is one step of a volume's move, replication, snapshot or backup, such as sending its files.
 

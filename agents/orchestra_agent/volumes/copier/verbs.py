@@ -1,4 +1,4 @@
-"""Runs one `CopyCommand` on the directory of a PersistentVolume, in a child process of the agent.
+"""Runs one `CopyCommand` on the directory of a PersistentVolume, in a child process of the node agent.
 
 The control plane moves, replicates, snapshots and backs up volumes by sending sequences of these commands.
 A `VolumeHome` manages the folders in the volume's directory, which the commands name. The "data folder" has

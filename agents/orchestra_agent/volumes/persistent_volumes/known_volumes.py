@@ -5,10 +5,10 @@ or have an outdated object for it. The node then reports its saved object, from 
 the data is. The object of a volume that was moved away or erased is kept for a while too, since it explains
 why the data is gone.
 
-Each object is saved as a file in the folder `held` of the agent's data directory. The catalog is the agent's
-in-memory cache of volumes. `catalog.volumes` has the master's objects, and `catalog.last_known` the saved
-ones. `catalog.erased` names the volumes whose data this node has erased, but that a restored store lists
-again. The node reports an error for those instead of setting them up.
+Each object is saved as a file in the folder `held` of the node agent's data directory. The catalog is the
+agent's in-memory cache of volumes. `catalog.volumes` has the master's objects, and `catalog.last_known` the
+saved ones. `catalog.erased` names the volumes whose data this node has erased, but that a restored store
+lists again. The node reports an error for those instead of setting them up.
 
 A restore also sets resourceVersions back, so objects are compared by `version_of` instead. That version rises
 when a volume grows, when its data is replaced or moved, and when its list of snapshots and copies changes.

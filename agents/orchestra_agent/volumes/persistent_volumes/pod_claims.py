@@ -1,8 +1,8 @@
 """Sets up the volumes of one pod that outlive it: those of PersistentVolumeClaims, and inline NFS volumes.
 
 `pod_volumes.py` calls it. The pod's directory has only a symlink to each such volume, so that removing the
-directory removes no data. The *catalog* is the agent's cache of the claims and PersistentVolumes from the
-master (the control plane), and also tracks each volume's *users*: the uids of the pods that use it.
+directory removes no data. The *catalog* is the node agent's cache of the claims and PersistentVolumes from
+the master (the control plane), and also tracks each volume's *users*: the uids of the pods that use it.
 
 The *spawner* is the node's container runtime, a separate process. NFS exports and block devices are mounted
 in its mount namespace, which the agent sees through the path prefix `spawner_root`.

@@ -94,7 +94,7 @@ class VolumeProvisioner:
         """Returns the volume if this node has to provision or erase it now, and otherwise None."""
         volume = self._catalog.volumes.get(name)
         # The catalog is current once a master has sent its complete list. Until then it has the objects that
-        # the agent saved on disk earlier.
+        # the node agent saved on disk earlier.
         if volume is None or not self._catalog.is_current or self._reconciled.get(name) is volume:
             return None
         if self._catalog.is_outdated(name):

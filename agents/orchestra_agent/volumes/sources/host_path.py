@@ -1,6 +1,6 @@
 """Creates and checks the paths of hostPath volumes, and checks that containers can mount a path of the node.
 
-`is_host_root` says whether the agent is root on the machine, and not only in a user namespace. Any other
+`is_host_root` says whether the node agent is root on the machine, and not only in a user namespace. Any other
 agent is "rootless".
 
 Source: Kubernetes, "Volumes", hostPath.

@@ -61,6 +61,6 @@ class NodeTokens:
             await tokens.refresh()
 
     def close(self) -> None:
-        """Stops all renewals, because the agent is shutting down."""
+        """Stops all renewals, because the node agent is shutting down."""
         for tokens in tuple(self.pods):
             tokens.stop()

@@ -5,8 +5,8 @@ The connection pools in `pools.py` call it. An `ExtensionServer` is such a serve
 an address, a port and possibly a pod.
 
 A master (a control plane server) may have no route to the pod network, so it reaches a pod through a tunnel
-that the agent (like the kubelet) of the pod's node opens. A Service's pods may sleep, which means that they
-are scaled to zero while idle and started again on demand.
+that the node agent (like the kubelet) of the pod's node opens. A Service's pods may sleep, which means that
+they are scaled to zero while idle and started again on demand.
 """
 
 from orchestra.base.errors import NotFound

@@ -24,7 +24,7 @@ from orchestra.store.objects import ObjectStore
 
 
 def add_pod_streams(routes: Routes, objects: ObjectStore, pod_streams: PodStreams) -> None:
-    """Adds the routes. `pod_streams` opens the streams to the agents on the pods' nodes."""
+    """Adds the routes. `pod_streams` opens the streams to the node agents on the pods' nodes."""
     commands = CommandHandlers(objects, pod_streams)
     proxy = ProxyHandlers(objects, pod_streams)
     log_handlers = {"get": LogHandler(objects, pod_streams).read}

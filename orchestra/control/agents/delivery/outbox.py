@@ -1,7 +1,7 @@
 """The queue of everything that the leader has yet to send to one agent.
 
 The leader is the master that runs the controllers. Its *feeds*, which follow the objects that nodes need,
-push into the outbox, and `hub.AgentHub` writes `Outbox.outgoing()` to the agent's gRPC stream. Terms:
+push into the outbox, and `hub.AgentHub` writes `Outbox.outgoing()` to the node agent's gRPC stream. Terms:
 
 - An *update* is a new, changed or removed object. It is encoded as an `Order`, an entry of the protobuf
   message `Orders` (`agent_v1.proto`). Updates are sent in *batches* of one or more such messages, each with a

@@ -1,4 +1,4 @@
-"""Sends every agent the digest of each tag in the image registry that is built into the masters.
+"""Sends every node agent the digest of each tag in the image registry that is built into the masters.
 
 A node that has cached another image under the same tag then pulls it again, instead of running the older
 image. `TagFeed.run` runs only on the master that is elected to run the controllers.

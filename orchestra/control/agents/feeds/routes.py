@@ -1,6 +1,6 @@
 """Sends the HTTP routes of Ingresses and Gateways to the agents, and keeps their proxies' status reports.
 
-It runs on the leader (the master that runs the controllers). The agents configure their nodes' reverse
+It runs on the leader (the master that runs the controllers). The node agents configure their nodes' reverse
 proxies with the routes, and send each proxy's status as a ProxyReport. A *session* is one agent's connection,
 and begins with a *snapshot*: the complete state that the agent needs.
 

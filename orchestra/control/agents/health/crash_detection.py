@@ -1,8 +1,8 @@
 """Distinguishes a crashed agent, whose pods still run, from a lost machine.
 
-The *spawner* is the process on a node that starts containers and outlives the agent. When the agent dies, the
-spawner calls the master within moments to *vouch* for the pods: it confirms that they still run. It uses
-either the unary call Vouch, or the call Attend, which stays open until the next agent has connected.
+The *spawner* is the process on a node that starts containers and outlives the node agent. When the agent
+dies, the spawner calls the master within moments to *vouch* for the pods: it confirms that they still run. It
+uses either the unary call Vouch, or the call Attend, which stays open until the next agent has connected.
 
 Each agent has a *session* with the master that runs the controllers: one gRPC stream, which begins with a
 *snapshot* of the objects that the node needs. When that stream breaks, the server of the sessions reports it

@@ -46,9 +46,9 @@ class _Survey:
 class IdleSurveys:
     """Queues the workloads' requests, and runs one survey at a time.
 
-    `service_use` is the link to the agents: it has an outbox for messages to each connected agent, and passes
-    on their reports. `serving_nodes` is the set of nodes that must answer, which the caller keeps current.
-    `on_result` is called with a workload's uid when its result is ready.
+    `service_use` is the link to the node agents: it has an outbox for messages to each connected agent, and
+    passes on their reports. `serving_nodes` is the set of nodes that must answer, which the caller keeps
+    current. `on_result` is called with a workload's uid when its result is ready.
     """
 
     def __init__(

@@ -6,7 +6,7 @@ so all rules with the same action share one backend. "Map entries" are the lines
 which lead from a request to a backend's key. HAProxy stores the result of that look-up in the variable
 txn.to.
 
-For scale to zero, the agent holds requests while a Service has no pods, and later releases them back to
+For scale to zero, the node agent holds requests while a Service has no pods, and later releases them back to
 HAProxy (see `request_holder.py` in the package above).
 """
 

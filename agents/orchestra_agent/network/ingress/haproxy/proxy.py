@@ -51,8 +51,8 @@ class HAProxyController:
     """Configures one HAProxy, which the caller starts with `command`, and the folder that it starts from.
 
     Each version of the configuration has a random id, its stamp, which is both in the files and in the
-    running worker process. If the two differ, a change was interrupted, for example by the agent's death, and
-    a reload repairs that.
+    running worker process. If the two differ, a change was interrupted, for example by the node agent's
+    death, and a reload repairs that.
     """
 
     def __init__(self, folder: Path, program: Sequence[str], version: Version) -> None:

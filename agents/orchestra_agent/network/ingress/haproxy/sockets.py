@@ -105,7 +105,7 @@ class RuntimeApiClient:
         the crt-list lines in `change.old_lines` and the certificates in `change.old_pems` are deleted.
 
         Until the end, the worker's stamp is the word "changing". If the change is interrupted, the stamp thus
-        matches no configuration, which makes the agent reload HAProxy.
+        matches no configuration, which makes the node agent reload HAProxy.
 
         Raises: ProxyError, OSError.
         """

@@ -4,8 +4,8 @@ It enters the pod's namespaces, builds the root file system, joins its cgroups, 
 the program. A "command" is a further process in a running container, as for `kubectl exec`. It takes the same
 path, but enters the container's root instead of building one.
 
-The parent is the spawner, the agent's helper process that starts all containers. It has one thread, so Python
-may run in its forked child. To start containers faster, it "preforks" children before they are needed.
+The parent is the spawner, the node agent's helper process that starts all containers. It has one thread, so
+Python may run in its forked child. To start containers faster, it "preforks" children before they are needed.
 """
 
 from __future__ import annotations

@@ -102,7 +102,7 @@ class PidNamespaces(Serializable):
 
     @staticmethod
     def set_tag(pid: int, tag: int) -> None:
-        """Tags a pause process, so that the agent can find and kill it if it outlives the spawner.
+        """Tags a pause process, so that the node agent can find and kill it if it outlives the spawner.
 
         A tag is a number that identifies a container. It is stored in the resource limit RLIMIT_LOCKS, which
         the kernel ignores, and which child processes inherit.

@@ -1,4 +1,4 @@
-"""Forks the next container's process before the agent requests the container, to shorten its start.
+"""Forks the next container's process before the node agent requests the container, to shorten its start.
 
 The first half of a start is the same for nearly every container: a PID namespace, a mount namespace, /proc,
 /sys and masked files. The preforked process does that, then waits for its configuration from its parent, the

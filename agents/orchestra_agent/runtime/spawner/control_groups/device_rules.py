@@ -113,7 +113,7 @@ def write_list(group: str, rules: Sequence[Rule]) -> None:
     try:
         for kind, *numbers, access in rules:
             device = ":".join("*" if number == ANY else str(number) for number in numbers)
-            # An agent that runs in a container cannot allow a device that is denied to itself.
+            # A node agent that runs in a container cannot allow a device that is denied to itself.
             with contextlib.suppress(PermissionError):
                 os.write(fd, f"{kind} {device} {access}".encode())
     finally:

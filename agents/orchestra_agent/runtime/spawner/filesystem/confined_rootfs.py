@@ -2,9 +2,9 @@
 
 A container is confined if it has no image, and its pod's Kubernetes namespace enforces the Pod Security level
 baseline or restricted, so that it must not see the node's files. Its root is empty except for the node's
-programs, libraries and parts of /etc, whose paths the agent lists. Its /sys has none of the file systems that
-the node mounts there, and only the container's own cgroups. `rootfs.py` calls these functions between fork
-and exec.
+programs, libraries and parts of /etc, whose paths the node agent lists. Its /sys has none of the file systems
+that the node mounts there, and only the container's own cgroups. `rootfs.py` calls these functions between
+fork and exec.
 
 `NodeRootfs` has what the roots of all containers share: the `mount_point` at which each one is assembled, a
 `directory` for temporary files, the `hidden` data directories of Orchestra, and the `masked` paths of the

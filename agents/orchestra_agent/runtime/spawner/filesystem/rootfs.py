@@ -122,7 +122,7 @@ def build(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> list[tuple
     if os.isatty(0):
         # The terminal is not in the container's devpts, so this lets ttyname(3) find it as /dev/console.
         bind_device(root, os.ttyname(0), "/dev/console")
-    # These are the mounts that the agent has requested for the container.
+    # These are the mounts that the node agent has requested for the container.
     volumes += volume_sources.requested(config)
     if config["image_volumes"]:
         volumes += image_volumes.make(

@@ -15,7 +15,7 @@ Its `kind` is one of these:
 
 - "node" for a hostPath, and "remote" for an NFS export or a block device that is mounted for the pod;
 - "disk" and "memory" for an emptyDir;
-- "files" for a volume whose files the agent writes, such as a ConfigMap, and "secrets" if such a volume
+- "files" for a volume whose files the node agent writes, such as a ConfigMap, and "secrets" if such a volume
   contains a Secret or a token;
 - "token" for the automatically mounted service account token;
 - `image_volumes.KIND` for a VOLUME that the image declares, and "" for a pod's volume of the type `image`.

@@ -1,8 +1,8 @@
 """Creates the UTS, IPC and network namespaces of pods, and the namespaces of the spawner itself.
 
 The spawner is the parent of every container. It keeps a pod's namespaces alive by open file descriptors,
-which are passed around as pairs of (descriptor, CLONE_NEW* flag). An OpenRequest is the agent's request to
-create a pod's sandbox.
+which are passed around as pairs of (descriptor, CLONE_NEW* flag). An OpenRequest is the node agent's request
+to create a pod's sandbox.
 """
 
 from __future__ import annotations

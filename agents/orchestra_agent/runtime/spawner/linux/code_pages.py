@@ -1,8 +1,8 @@
 """Tunes this process's memory: unmaps rarely used code, and takes the page faults after a fork in advance.
 
 Pages of programs and libraries are mapped from files. A page that was never written to can be unmapped, and
-the next use maps it again, mostly from the page cache. For the agent and its spawner (the process that runs
-containers), which are idle nearly always, such pages are a third of their resident memory.
+the next use maps it again, mostly from the page cache. For the node agent and its spawner (the process that
+runs containers), which are idle nearly always, such pages are a third of their resident memory.
 """
 
 import os

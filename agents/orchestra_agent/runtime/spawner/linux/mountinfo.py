@@ -1,4 +1,4 @@
-"""Parses /proc/PID/mountinfo, for all parts of the agent.
+"""Parses /proc/PID/mountinfo, for all parts of the node agent.
 
 It is in the package of the spawner (the process that runs containers), because the spawner may import nothing
 from the rest of the agent. Paths are decoded as `os` decodes them, so that a path with any bytes can be

@@ -1,4 +1,4 @@
-"""Informs the master that only the agent has died, and that its containers keep running.
+"""Informs the master that only the node agent has died, and that its containers keep running.
 
 To the master, a dead agent and a dead machine look the same: the agent's stream ends. The spawner (the parent
 of all containers) outlives the agent, so it makes a gRPC call that reports the difference. The master then

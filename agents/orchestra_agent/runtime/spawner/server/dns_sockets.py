@@ -1,4 +1,4 @@
-"""The sockets of the node's DNS server, which runs in the agent.
+"""The sockets of the node's DNS server, which runs in the node agent.
 
 The spawner (the parent process of all containers) outlives the agent. It keeps the sockets open, so that
 queries wait in them while the agent restarts, and gives each agent duplicates of their descriptors.

@@ -20,7 +20,7 @@ from orchestra_agent.runtime.spawner.server.poller import Poller
 
 
 class StaleMounts:
-    """Watches the agent's mount table, which is the node's."""
+    """Watches the node agent's mount table, which is the node's."""
 
     def __init__(self, poller: Poller) -> None:
         self._poller = poller

@@ -160,7 +160,7 @@ def _place_replica(observed: VolumeObserved, copies: Copies) -> CopyStep | None:
         until_ns = observed.dead_at_ns(lost_ns)
         if replica_state(observed) == OWED and not _pods_on_node(observed):
             # A node drain or a shutdown may be waiting for this final copy, so choose another node soon.
-            # RECONNECT_GRACE_NS is how long an agent may need to connect to another master.
+            # RECONNECT_GRACE_NS is how long a node agent may need to connect to another master.
             until_ns = observed.now_ns if observed.is_leaving(node) else lost_ns + RECONNECT_GRACE_NS
         if observed.now_ns < until_ns:
             return Wait(until_ns)
