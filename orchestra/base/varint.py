@@ -6,7 +6,7 @@ Source: https://protobuf.dev/programming-guides/encoding
 from functools import lru_cache
 
 
-# Responses to lists and watches encode the same few lengths repeatedly.
+# Cached because the same numbers recur, such as the byte lengths of the objects in API responses.
 @lru_cache(1024)
 def varint(number: int) -> bytes:
     """Encodes a number; a negative one as its 64-bit two's complement."""

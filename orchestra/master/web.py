@@ -22,9 +22,9 @@ if TYPE_CHECKING:
 class HttpDispatcher:
     """Dispatches HTTP requests by path. The REST API and the dashboard are imported at their first request.
 
-    `backend` is the master's open key-value store, and its `gate` authenticates and authorizes requests.
-    `registry` is the image registry. `server` is a function because the API server is created after this
-    object.
+    `backend` is the master's open key-value store. `backend.gate` is the object that authenticates and
+    authorizes requests. `registry` is the image registry that is built into each master. `server` is a
+    function because the API server is created after this object.
     """
 
     def __init__(
@@ -80,8 +80,8 @@ class HttpDispatcher:
 
     async def _open_rest(self) -> "RestApi":
         assembly = await import_in_thread("orchestra.api.rest.assembly")
-        # `contact` tracks whether this master can reach the other masters of its Raft group. Its `problem` is
-        # a message for clients while this master is cut off or far behind, and otherwise "".
+        # `contact.problem` is an error message while this master cannot reach a majority of the masters, or
+        # its copy of the store does not keep up with the Raft leader's. Otherwise it is "".
         contact = self._backend.contact
         # A concurrent request may have created it during the import.
         if self._rest is None:

@@ -21,7 +21,8 @@ _FREE_BY_CLASS = "free-class"
 class VolumeCaches:
     """Looks up related pods, claims, volumes and classes.
 
-    A `key` is a claim's "namespace/name". `matching.UNBOUND` is a special index value for "no reference".
+    A `key` is a claim's "namespace/name". Volumes without a claimRef, and claims without a volumeName, are
+    indexed under the placeholder `matching.UNBOUND`.
     """
 
     def __init__(self, informers: "Informers") -> None:
@@ -30,7 +31,7 @@ class VolumeCaches:
         self.volumes = informers.of(PERSISTENT_VOLUME)
         self.classes = informers.of(STORAGE_CLASS)
         self.informers = (self.pods, self.claims, self.volumes, self.classes)
-        # A sparse index is one in which most objects have no entry, so that most updates can skip it.
+        # Most pods use no claim. With `sparse`, the index skips updates of such pods unless the spec changes.
         self.pods.add_index(_BY_CLAIM, matching.claim_keys, sparse=True)
         # `reservation_key` returns the key of the claim in a volume's spec.claimRef, or UNBOUND.
         self.volumes.add_index(_BY_CLAIM, lambda volume: [matching.reservation_key(volume)])

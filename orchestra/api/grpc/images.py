@@ -86,9 +86,10 @@ class ImagesService:
             # Raises NotFound, which is the better error if the node does not exist.
             await self._objects.get(NODE, "", node)
             why = f'the agent of node "{node}" is not connected'
-            # `not_done` says that the call had no effect, so that the client retries. That helps if the
-            # leader has just changed, and the agent is about to reconnect.
-            raise Unavailable(why, kind="nodes", name=node, not_done=hub.is_awaiting_new_leader(node))
+            # Just after a change of the leading master, a healthy agent has yet to reconnect. `not_done`
+            # then tells the client that the call had no effect, and can safely be retried.
+            is_reconnecting = hub.is_awaiting_new_leader(node)
+            raise Unavailable(why, kind="nodes", name=node, not_done=is_reconnecting)
         # `has_images` says whether the agent's release supports image commands.
         if not session.has_images:
             raise BadRequest(f'the agent of node "{node}" is too old for images (0.3.0): upgrade it')
@@ -96,7 +97,8 @@ class ImagesService:
         def open_message(stream_id: str) -> agent.MasterMessage:
             return agent.MasterMessage(open_stream=agent.OpenStream(id=stream_id, images=command))
 
-        # "answer" is the description of the stream in error messages.
-        async with aclosing(open_stream(hub, session, "answer", open_message)) as outputs:
+        # `description` is what error messages call this stream.
+        stream = open_stream(hub, session, description="answer", make_open_message=open_message)
+        async with aclosing(stream) as outputs:
             async for output in outputs:
                 yield streams.StreamOutput.FromString(output).data

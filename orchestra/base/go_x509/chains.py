@@ -5,7 +5,7 @@ Orchestra accepts the same certificates as Kubernetes.
 
 A certificate's `encoded` is its DER encoding, and `signed` is the part that its signature covers.
 `encoded_key` and `extensions.encoded_names` are the encodings of its public key and of its subject
-alternative names. The latter is None if it lacks that extension.
+alternative names (SANs). `encoded_names` is None if the certificate has no SAN extension.
 """
 
 from collections.abc import Sequence
@@ -20,8 +20,8 @@ from orchestra.base.go_x509.signatures import signature_problem
 
 # The most signature checks in one search for chains.
 _SIGNATURES_MAX: Final = 100
-# The most comparisons of a name with a name constraint. Go has this limit for each CA. Here it is for the
-# whole search, which bounds its time.
+# The most comparisons of a name with a name constraint in one search for chains. Go allows this many for each
+# CA certificate; one total for the search bounds its running time.
 _COMPARISONS_MAX: Final = 250_000
 _NAMES_IN_ERROR_MAX: Final = 10
 # The bit of keyCertSign in `Extensions.key_usage`.
@@ -116,11 +116,13 @@ class _ChainSearch:
                 if self._comparisons > _COMPARISONS_MAX:
                     raise Untrusted("x509: too many names and name constraints")
                 check_name(tag, name, permitted, excluded)
-        # A trusted certificate of version 1 or 2 has no extensions, so it cannot be marked as a CA.
+        # Only intermediates must be marked as CAs here. A trusted root may be in the X.509 v1 or v2 format,
+        # which lacks the basicConstraints extension.
         if not is_trusted and not issuer.extensions.is_ca:
             raise Untrusted("x509: certificate is not authorized to sign other certificates")
-        # A negative path_length means no limit. `below` has the leaf besides the intermediates.
-        if 0 <= issuer.extensions.path_length < len(below) - 1:
+        intermediate_count = len(below) - 1
+        # A negative path_length means no limit.
+        if 0 <= issuer.extensions.path_length < intermediate_count:
             raise Untrusted("x509: too many intermediates for path length constraint")
 
 

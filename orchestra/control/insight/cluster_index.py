@@ -2,14 +2,15 @@
 
 The publisher (`publisher.py`) runs on the leader (the master that runs the controllers), and keeps a
 ClusterIndex current from its informers while the overview has viewers. An "application" is a top-level
-workload, or a pod without one. An "entry" is a node or an application with its pods, or a claim. Its "card"
-is the summary that the dashboard shows. The "addresses" of an application are the Services and URLs that lead
-to it.
+workload, or a pod without one. An "entry" is one item of the overview: a node with its pods, an application
+with its pods, or a PersistentVolumeClaim. Its "card" is the summary that the dashboard shows. The "addresses"
+of an application are the Services and URLs that lead to it.
 
 A `Health` is a state with a short status text. A "state" is a value of the enum `pb.State`, such as WELL or
 BAD (needs attention). A pod that has completed is IDLE, and one that has failed is FAILED. An `ObjectName` is
-an object's namespace, name, kind and API group. Its `workload` is the kind if that is a built-in workload,
-and otherwise None. The informers' index BY_CONTROLLER finds objects by the uid of their controlling owner.
+an object's namespace, name, kind and API group. Its property `workload` is the `Kind` for a built-in workload
+such as a Deployment, and None for any other object. The informers' index BY_CONTROLLER finds objects by the
+uid of their controlling owner.
 
 A pod update evaluates only that pod, and marks its node and its application as changed. Those entries are
 evaluated when the overview is next published, so the cost of an update does not grow with the cluster.
@@ -113,8 +114,8 @@ class EntryList:
         """Evaluates the entries that have changed so far."""
         changed, self.changed = self.changed, set()
         for name in changed:
-            # Lets other tasks run when the time slice is used up. `for_response` selects the time slice for
-            # API responses, so that the dashboard does not wait behind the controllers.
+            # Lets other tasks run if this event loop iteration has used up its time budget. `for_response`
+            # charges the budget for API responses, which is separate from the controllers' budget.
             await yield_if_due(for_response=True)
             if (entry := self.by_name.get(name)) is None:
                 continue
@@ -123,8 +124,8 @@ class EntryList:
             entry.health = new
             entry.card = None
             if (old and old.state) != (new and new.state):
-                self._update_order(name, old, -1)
-                self._update_order(name, new, 1)
+                self._update_order(name, old, step=-1)
+                self._update_order(name, new, step=1)
             if new is None and not entry.pods:
                 del self.by_name[name]
 
@@ -168,15 +169,15 @@ class ClusterIndex:
         self.pod_counts: dict[str, Counter[int]] = {}
         # Set at each change, and cleared by `refresh`.
         self.changed = asyncio.Event()
-        # Increases with each change of a Node or a PersistentVolume. The publisher then recomputes the part
-        # of the overview that depends on all nodes and volumes, such as the cluster's total capacity.
+        # Increases with each change of a Node or a PersistentVolume (together, "machines"). The publisher
+        # then recomputes what depends on all of them, such as the cluster's total capacity.
         self.machines_version = 0
         self._rows: dict[Key, PodRow] = {}
         # A heap of (wall time in ns, pod) for the pods whose health changes with time. Items may be stale.
         self._due: list[tuple[int, Key]] = []
         # The namespaces whose applications have outdated addresses. The namespace "" stands for all.
         self._outdated_namespaces: set[str] = set()
-        # Returns the URLs at which Gateways lead to given Services. The default finds none.
+        # Takes a namespace and Service names, and returns the Gateway API URLs that route to those Services.
         self.gateway_urls: GatewayUrlLookup = no_urls
 
     async def follow(self, stack: ExitStack) -> None:
@@ -198,7 +199,7 @@ class ClusterIndex:
             )
 
     def clear(self) -> None:
-        """Frees the memory now. The index and its lists form a reference cycle, which would delay that."""
+        """Frees the entries now. A reference cycle would keep them until Python's next garbage collection."""
         self._rows = {}
         self._due = []
         self.gateway_urls = no_urls
@@ -224,7 +225,7 @@ class ClusterIndex:
         while self._due and self._due[0][0] <= now_ns:
             await yield_if_due(for_response=True)
             if (pod := self.find(kinds.POD, *heapq.heappop(self._due)[1])) is not None:
-                self._pod_changed(pod, pod, pod)
+                self._pod_changed(pod, old=pod, new=pod)
         outdated, self._outdated_namespaces = self._outdated_namespaces, set()
         if outdated:
             for name, entry in self.applications.by_name.items():
@@ -292,13 +293,14 @@ class ClusterIndex:
         for name in (ObjectName.of(obj), *filter(None, parents)):
             entry = self.applications.touch(name)
         if old is None or new is None or old.metadata.generation != new.metadata.generation:
-            # The last entry of the loop is the top-level workload, whose pod labels may have changed.
+            # `entry` is now the parent's if there is a parent, and else the workload's own. Its pod
+            # template's labels may have changed, and with them the Services that select it.
             entry.addresses = None
         if any(parents) and (old is None or new is None or parents[0] != parents[1]):
             # The workload's pods may belong to another application now.
             for pod in self.informers.of(kinds.POD).by_index(BY_CONTROLLER, obj.metadata.uid):
                 if (pod.metadata.namespace, pod.metadata.name) in self._rows:
-                    self._pod_changed(pod, pod, pod)
+                    self._pod_changed(pod, old=pod, new=pod)
 
     def _node_changed(self, node: core.Node, old: object, new: object) -> None:
         self.nodes.touch(ObjectName.of(node))

@@ -63,7 +63,7 @@ def platform_of_program(file: Path) -> Platform | None:
     machine = int.from_bytes(header[18:20], "little" if header[5] == 1 else "big")
     if not (architecture := _ARCHITECTURES.get((machine, header[4], header[5]))):
         raise BuildError(f"{file} is damaged, or for an unknown architecture (ELF machine {machine})")
-    # The header does not name ARM's version, so this gives the oldest, v5, which every ARM node accepts.
+    # The header does not name the ARM version. Assume the oldest, v5, so that no ARM node rejects the image.
     return Platform("linux", architecture, "v5" if architecture == "arm" else "")
 
 
@@ -122,7 +122,8 @@ def _of_procfile(file: Path) -> list[str]:
     line = lines.get("web") or next(iter(lines.values()))
     if re.search(r"[;&|(]", line):
         return ["sh", "-c", line]
-    # The shell has to `exec` the program, because it would not pass the stop signal on.
+    # Where a shell is needed below, it `exec`s the program. A shell that remained the parent process would
+    # not forward the container's SIGTERM.
     if re.match(r"\w+=", line):
         return ["sh", "-c", f"exec env {line}"]
     words = line.removeprefix("exec ")

@@ -19,8 +19,7 @@ from orchestra.store.kv.election import Leader
 # The names of the parent process and of the control plane's child. The API's children are api-1, api-2, ...
 STORE: Final = "store"
 CONTROLLERS: Final = "controllers"
-# The interval of the parent's heartbeat to each child. It delivers the `MasterState`. It also exchanges each
-# user's counts of requests and open streams, so that the per-user limits on those apply across all processes.
+# The interval of the parent's heartbeat call to each child, which exchanges data such as the `MasterState`.
 EXCHANGE_SECONDS: Final = 0.1
 
 
@@ -41,9 +40,9 @@ class MasterState(NamedTuple):
     disk_bytes_written: int
     # The cluster's address ranges for pods and Services.
     ranges: ClusterRanges
-    # The supervised tasks of the parent, which include one for each child.
+    # The status of the parent's background tasks.
     actors: tuple[ActorStatus, ...]
-    # The address at which the control plane's child accepts calls, or "" while it does not.
+    # Where the API's children forward the calls that need the control plane, or "" while that is not ready.
     control_address: str
     log_level: int
 

@@ -7,7 +7,7 @@ values.
 from collections.abc import Mapping
 from typing import Any, Final
 
-# The kinds of types whose values have another type name at run time.
+# The run-time type name of values, by `CelType.kind`, where the two differ.
 _VALUE_KINDS: Final = {
     "duration": "google.protobuf.Duration",
     "timestamp": "google.protobuf.Timestamp",
@@ -58,7 +58,7 @@ class CelType:
     def read(self, value: Any) -> Any:
         """Converts a JSON value of this type to the value that expressions see.
 
-        This class needs no conversion. The subclass in `schema_types.py` does, and may raise EvalError.
+        Here it is returned unchanged. The override in `schema_types.py` converts it, and may raise EvalError.
         """
         return value
 
@@ -104,7 +104,8 @@ def map_of(key: CelType, value: CelType) -> CelType:
 def optional_of(value: CelType) -> CelType:
     """Returns the type of an optional value.
 
-    For a variable of this type, pass `Optional(json_value)`, or `NONE` if it is empty (see `values.py`).
+    To evaluate an expression with a variable of this type, bind the variable to `values.Optional(json_value)`
+    or, if it has no value, to `values.NONE`.
     """
     return CelType("opaque", OPTIONAL_NAME, (value,))
 

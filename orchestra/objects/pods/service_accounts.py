@@ -27,11 +27,9 @@ def account_of(pod: core.Pod) -> str:
 def wants_token(spec: core.PodSpec, account: core.ServiceAccount | None) -> bool:
     """Whether admission should add the token volume to a new pod.
 
-    The pod's automountServiceAccountToken decides, or else its account's. `account` is None if it does not
-    exist yet. In that case, a pod without the setting gets the volume only if its account is `default`.
-
-    Orchestra's gRPC API, unlike the REST API, can create a pod whose named account is missing. If such a pod
-    has no token volume, its agent requests a token later, and the account's setting at that time decides.
+    The pod's automountServiceAccountToken decides, or else its account's. If neither is set, the result is
+    True, with one exception: the account does not exist (`account` is None), and its name is not `default`.
+    The account `default` may be missing only because its namespace is new.
     """
     for each in (spec, account):
         if each is not None and each.HasField("automountServiceAccountToken"):

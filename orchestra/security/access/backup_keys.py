@@ -4,10 +4,13 @@ The file holds the keyring: the private keys of the cluster's certificate author
 sign tokens and encrypt Secrets. The backup itself holds the Trust record, which has the CAs' certificates and
 the keyring's version. An open cluster, which enforces no access control, has neither.
 
-A key file is a `MasterKeys` message. A master's own key file is in its data directory under the name NAME
-("master.keys"), and also has that master's private key and a copy of the Trust record. A backup's key file
-has no Trust record, so `export_keyring` returns a keyring with the record's list of CAs copied into it.
-`trust.encrypted` names the resources that are encrypted besides Secrets.
+A key file is a `MasterKeys` message. There are two sorts:
+
+- A master (control plane server) keeps its own in its data directory, under the name NAME ("master.keys").
+  Besides the keyring, it has the master's private key and a copy of the Trust record.
+- A backup's has only the keyring. `export_keyring` copies the Trust record's list of CAs into that keyring.
+
+The Trust record's field `encrypted` names the resources that are encrypted besides Secrets.
 
 The `orchestra snapshot` commands call this module, and so do masters when they test a backup by restoring it.
 All functions do blocking I/O.
@@ -53,14 +56,16 @@ def read_keyring(data_dir: Path) -> pb.Keyring:
 
 
 def prefixes_needing_keyring(trust: pb.Trust) -> tuple[bytes, ...]:
-    """Returns the prefixes of the store keys in a backup whose values are useless without the keyring."""
-    # CREDENTIALS is the prefix of the records of users' and nodes' credentials, and of join tokens.
+    """Returns the prefixes of the store keys that are left out when a backup is restored without its keyring.
+
+    They cover the encrypted resources, the Trust record, and the credentials of users, nodes and join tokens.
+    """
     return (*encrypted_resources.prefixes(trust), store_layout.TRUST, store_layout.CREDENTIALS)
 
 
 def keys_without_keyring() -> pb.MasterKeys:
     """Returns the keys of a master that is restored without a key file. It creates a new CA at its start."""
-    # The stage SECURE means that access control is fully enforced: every caller needs credentials.
+    # `stage` is how far the cluster has got in enabling access control. At SECURE, it is fully enforced.
     return pb.MasterKeys(private_key=new_key(), trust=pb.Trust(stage=pb.SECURE))
 
 

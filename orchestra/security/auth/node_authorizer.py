@@ -19,12 +19,12 @@ from orchestra.security.auth.model import ORCHESTRA_API_GROUP, Attributes, User
 AGENT_JOINERS: Final = "system:bootstrappers:agents"
 MASTER_JOINERS: Final = "system:bootstrappers:masters"
 
-# An `Attributes` is the action that a request asks for: its verb, API group, resource and so on. It also
-# serves as the "right" to that action. The resource `members` stands for the masters.
+# An `Attributes` describes an action: its verb, API group, resource and so on. A "right" is the permission
+# for an action, written in the same way. The resource `members` stands for the masters.
 JOIN_AGENT: Final = Attributes("join", ORCHESTRA_API_GROUP, "agents")
 JOIN_MASTER: Final = Attributes("join", ORCHESTRA_API_GROUP, "members")
-# The right to open an agent's long-lived stream to a master. With a `name`, it is the right to act as that
-# node's agent.
+# The right to open an agent's long-lived stream to a master. If the request's `Attributes.name` is set, it
+# names the node whose agent the caller claims to be.
 CONNECT_AGENT: Final = Attributes("connect", ORCHESTRA_API_GROUP, "agents")
 # The right to make the calls that masters make to each other.
 CONNECT_PEER: Final = Attributes("connect", ORCHESTRA_API_GROUP, "members")
@@ -80,7 +80,7 @@ _RELATED: Final = {
 
 
 def image_right(verb: str, repository: str = "") -> Attributes:
-    """Returns a right in the masters' image registry. The verb `get` pulls, and `create` pushes."""
+    """Returns a right in Orchestra's built-in image registry. The verb `get` pulls, and `create` pushes."""
     return Attributes(verb, ORCHESTRA_API_GROUP, "images", name=repository)
 
 

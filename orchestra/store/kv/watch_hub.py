@@ -9,7 +9,7 @@ dictionary lookup for its key and one for each distinct length of the watched pr
 there are. Only watches whose range is neither a single key nor a prefix are checked one by one.
 
 A "bookmark" is a batch without events. It tells the reader up to which revision nothing matched. `machine` is
-the source of the history, a `WatchSource`.
+short for the store's state machine, or whichever other `WatchSource` holds the history.
 """
 
 import asyncio
@@ -23,12 +23,11 @@ from orchestra.store.mvcc.history import EventHistory
 from orchestra.store.mvcc.keyindex import in_range, prefix_end
 from orchestra.store.mvcc.model import Event
 
-# About the most events in one batch.
+# The limit on the events in one batch. A batch may exceed it, because a revision's events are never split.
 BATCH_EVENTS = 1024
 # An idle watch gets a bookmark after this many revisions.
 BOOKMARK_REVISIONS = 1024
-# The most batches that are cached for watches with the same range and position, and the most events in a
-# cached batch.
+# Limits of the cache in `WatchHub.batch`: the number of batches, and the events in a batch that is cached.
 SHARED_BATCHES = 64
 SHARED_EVENTS = 256
 # After more new revisions than this, all watches are woken, instead of matching each event against them.
@@ -61,8 +60,8 @@ class HistoryWatch:
     """One watch, which implements the store's `Watch` protocol: an asynchronous iterator of batches.
 
     A task that serves many watches passes the callback `ready` and calls `take`, instead of iterating.
-    `ready` is called when a batch becomes available, and when the watch fails or is closed. It is not called
-    for a batch that is available when the watch is opened or right after a `take`, so check `pending` then.
+    `ready` is called when `pending` turns true, and when the watch is closed. A new watch may be pending from
+    the start, and a watch may still be pending after `take`. Neither calls `ready`, so check `pending` then.
     """
 
     __slots__ = (
@@ -116,8 +115,8 @@ class HistoryWatch:
 
     async def __anext__(self) -> WatchBatch:
         if self._behind:
-            # Catching up on a long history must not starve other tasks. `yield_if_due` waits for a later
-            # event loop iteration if this one has already spent too much time on large API responses.
+            # Catching up on a long history must not starve other tasks. `yield_if_due` waits further if the
+            # time budget that each event loop iteration has for API responses is used up.
             await asyncio.sleep(0)
             await yield_if_due(for_response=True)
         while True:
@@ -154,11 +153,11 @@ class HistoryWatch:
         return batch
 
     def _future_bookmark(self) -> WatchBatch | None:
-        """Returns the bookmark that was requested of a watch that starts at a future revision, if any.
+        """Returns a bookmark if `request_progress` was called before the hub reached the watch's start.
 
-        Such a start occurs when a client resumes its watch here after reading from a Raft member that is
-        ahead of this one. The bookmark's revision is at least `start - 1`, so that the client never sees its
-        revision go backwards.
+        A watch can start in the future if its client was reading from another replica of the store that is
+        ahead of this one. The bookmark's revision is at least the start revision minus 1, so that the client
+        never sees revisions go backwards.
         """
         if not self._progress_requested:
             return None
@@ -175,7 +174,7 @@ class HistoryWatch:
             self._wake()
 
     def catch_up(self, revision: int) -> None:
-        """Schedules a bookmark, unless events are pending. The hub must have reached `revision`."""
+        """Schedules a bookmark, unless events are pending. `revision` must not exceed the hub's revision."""
         if not self._pending and self._next <= revision + 1:
             self._next = revision + 1
             self._pending = True
@@ -333,7 +332,8 @@ class WatchHub:
         since = self.revision
         self.revision = machine.revision
         if machine.compact_revision > since + 1 or self.revision - since > _NOTIFY_REVISIONS_MAX:
-            # The events are many, or some are compacted. Each watch reads the history, or raises Compacted.
+            # There are too many new events to match one by one, or some are already compacted. Wake every
+            # watch: its next `take` reads the history itself, or raises Compacted.
             for watch in self._all_watches():
                 start = max(since + 1, watch.next_revision)
                 if start <= self.revision:
@@ -385,7 +385,7 @@ class WatchHub:
         yield from self._ranges
 
     def replace(self, machine: WatchSource) -> None:
-        """Replaces the machine by a newer one: a snapshot was installed."""
+        """Switches to a newer state machine, after the store has installed a Raft snapshot."""
         self.machine = machine
         self._batches.clear()
         self.advance()

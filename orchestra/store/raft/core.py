@@ -67,8 +67,9 @@ class RaftCore:
                 f"the log has an entry of term {log.last_term}, the hard state is of {hard_state.term}"
             )
         if settings.lease_reads and hard_state.term:
-            # With lease reads, a leader serves reads alone for a while after a majority has confirmed it.
-            # Before its restart, this member may have confirmed such a lease that has not ended yet.
+            # With `lease_reads`, the leader answers reads without asking its followers, and relies on them
+            # not to vote for one election timeout after hearing from it. A restarted member has forgotten
+            # when it last heard from the leader, so it waits that long.
             self._state.no_vote_until_tick = settings.election_ticks
         # The results of `ready` and of `interim_ready`, each until `advance` is called for it.
         self._current_ready: Ready | None = None
@@ -117,12 +118,13 @@ class RaftCore:
         """Rejects a request of an older term, so that its sender learns the current term (thesis §9.6)."""
         state = self._state
         if isinstance(message, _FROM_LEADER):
-            state.outbox.append(AppendResponse(state.node, message.frm, state.term, 0, refused=True))
+            refusal = AppendResponse(state.node, message.frm, state.term, index=0, refused=True)
+            state.outbox.append(refusal)
         elif isinstance(message, VoteRequest):
             election.answer_vote(state, message, granted=False)
         elif isinstance(message, ReadRequest):
             # The index 0 tells the follower to ask again.
-            state.outbox.append(ReadResponse(state.node, message.frm, state.term, message.id, 0))
+            state.outbox.append(ReadResponse(state.node, message.frm, state.term, message.id, index=0))
 
     def _dispatch(self, message: Message) -> None:
         state = self._state
@@ -165,8 +167,8 @@ class RaftCore:
         if state.is_leader:
             raise AssertionError(f"{leader:016x} leads term {state.term}, which this member leads")
         state.election_elapsed = 0
-        # `fast_elections_left` is nonzero if the connection to the leader broke, which has shortened the
-        # election timeout. Now that a leader is heard from, the normal timeout applies again.
+        # `fast_elections_left` is nonzero if `report_disconnected` has scheduled an early election. Now that
+        # a leader is heard from, the normal election timeout applies again.
         if state.role is not RaftRole.FOLLOWER or state.leader != leader or state.fast_elections_left:
             state.fast_elections_left = 0
             become_follower(state, state.term, leader)
@@ -199,6 +201,7 @@ class RaftCore:
         is_active = {node: progress.recent_active for node, progress in state.followers.items()}
         is_active[state.node] = True
         for progress in state.followers.values():
+            # A follower's `is_healthy` also counts activity in the period that ends now.
             progress.previously_active = progress.recent_active
             progress.recent_active = False
         return vote_result(state.log.configuration, is_active) is True
@@ -264,7 +267,10 @@ class RaftCore:
         election.schedule_early_election(self._state, node)
 
     def report_busy(self, node: int, term: int) -> None:
-        """Reports that `node` is alive but overloaded in `term`, so that its silence causes no election."""
+        """Reports that `node`, whose current term is `term`, is alive but too overloaded to respond.
+
+        This delays elections, as a message from `node` would.
+        """
         election.handle_busy_peer(self._state, node, term)
 
     def report_unreachable(self, node: int) -> None:
@@ -300,16 +306,17 @@ class RaftCore:
         self._state.stalled = stalled
 
     def set_cold(self, cold: bool) -> None:
-        """Sets whether this member's process has yet to fill its caches, so that others should lead first.
+        """Sets whether this member's process is still filling its informer caches.
 
-        This affects only the timing of elections and the choice of the next leader, not safety.
+        Other members are then preferred as the next leader. This does not affect Raft's safety.
         """
         self._state.cold = cold
 
     def abandon_incoming_snapshot(self) -> Ready:
         """Gives up the snapshot from the leader, because the disk is too full to store or install it.
 
-        Returns the Ready to process instead of the current one. The leader sends the snapshot again later.
+        Returns the current Ready without the snapshot's chunks and installation. The driver must process that
+        one instead. The leader sends the snapshot again later.
         """
         self._current_ready = snapshots.abandon_incoming(self._state, self.current_ready)
         return self._current_ready
@@ -321,9 +328,9 @@ class RaftCore:
     def discard_unpersisted(self) -> bool:
         """Removes the entries of the current Ready from the log, because they could not be written.
 
-        Call it instead of `advance`. It works only in a cluster of one member, where no other member has seen
-        the entries, and only once the entry that this member appended on becoming leader is on disk.
-        Otherwise it returns False: the entries stay, and the driver still has to process the Ready.
+        Call it instead of `advance`. It has two preconditions: the cluster has only this member, so no other
+        has seen the entries; and the first entry of the current term is on disk. If either does not hold, it
+        returns False: the entries stay, and the driver still has to process the Ready.
         """
         if self._current_ready is None or not output.discard_unpersisted(self._state, self._current_ready):
             return False
@@ -344,7 +351,7 @@ class RaftCore:
 
     @property
     def current_ready(self) -> Ready:
-        """The Ready that is being persisted, without the work that has moved to interim Readys."""
+        """The Ready that is being persisted. `interim_ready` takes the work that needs no disk out of it."""
         if self._current_ready is None:
             raise AssertionError("there is no current Ready")
         return self._current_ready
@@ -353,8 +360,8 @@ class RaftCore:
     def allows_interim_ready(self) -> bool:
         """Whether `interim_ready` may be called while the current Ready is persisted.
 
-        It may not in a cluster of one member. That member marks entries as committed before they are durable,
-        so an interim Ready would apply them too early. It also has no peers that wait for its messages.
+        It may not in a cluster of one member. There, a Ready lists the same entries both to persist and to
+        apply, so an interim Ready would apply them before they are on disk.
         """
         return not self._state.is_alone
 
@@ -416,7 +423,8 @@ class RaftCore:
     def has_followers(self) -> bool:
         """Whether this member is the leader and has followers.
 
-        A member that was removed from the group counts until it has been told of its removal, or times out.
+        A member that was removed from the group remains a follower until the leader has told it of the
+        removal, or has given up trying.
         """
         return bool(self._state.followers)
 

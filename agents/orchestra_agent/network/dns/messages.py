@@ -133,8 +133,8 @@ class _Buffer(DNSBuffer):  # type: ignore[misc]
 
     def encode_name(self, name: DNSLabel) -> None:
         super().encode_name(name)
-        # dnslib records where each name was written, for later pointers, even at offsets that no pointer can
-        # hold.
+        # dnslib stores each name's offset in `names`, to compress later occurrences. Remove the offsets that
+        # are too large for a compression pointer.
         while self.names and next(reversed(self.names.values())) > _POINTER_OFFSET_MAX:
             self.names.popitem()
 
@@ -186,7 +186,8 @@ def _decode_record(buffer: _Buffer) -> RR:
     data = _PARSERS_OF_TYPES_WITH_NAMES.get(type_, RD).parse(buffer, length)
     if buffer.offset != end:
         raise MalformedMessage("a record has the wrong length")
-    # EDNS options apply to one hop only, and this server implements none, so they are dropped.
+    # An OPT record's data is a list of EDNS options. They apply to one hop only, and this server implements
+    # none, so the list is left empty.
     return RR(name, type_, class_, ttl, [] if type_ == QTYPE.OPT else data)
 
 
@@ -195,7 +196,7 @@ def encode_query(question: DnsQuestion, id_: int, *, edns: bool) -> bytes:
     header = DNSHeader(id_, rd=1, cd=int(question.checking_disabled))
     raw_question = dnslib.DNSQuestion(question.name, question.type, CLASS.IN)
     return bytes(
-        dnslib.DNSRecord(header, [raw_question], ar=[_opt_record(question, 0)] if edns else []).pack()
+        dnslib.DNSRecord(header, [raw_question], ar=[_opt_record(question, code=0)] if edns else []).pack()
     )
 
 
@@ -215,8 +216,8 @@ def encode_reply(query: Message, answer: DnsAnswer, limit: int) -> bytes:
     buffer = _Buffer()
     buffer.append(bytes(HEADER_BYTES))
     query.raw_question.pack(buffer)
-    # A record for the queried name then gets a compression pointer to the question, which follows the header.
-    # So its name has the same upper and lower case as in the client's query.
+    # Register the lower-case name at the question's offset. Records with that name are then compressed to a
+    # pointer to the question, so the client sees them in the same upper and lower case that it sent.
     buffer.names[query.question.name] = HEADER_BYTES
     limit -= 0 if query.edns is None else _OPT_BYTES
     header.q = 1
@@ -256,7 +257,9 @@ def _truncate(buffer: _Buffer, end: int) -> None:
 
 
 def _reply_header(query: DNSHeader, code: int) -> DNSHeader:
-    return DNSHeader(query.id, 0, qr=1, opcode=query.opcode, rd=query.rd, ra=1, cd=query.cd, rcode=code & 15)
+    return DNSHeader(
+        query.id, bitmap=0, qr=1, opcode=query.opcode, rd=query.rd, ra=1, cd=query.cd, rcode=code & 15
+    )
 
 
 def _encode_header(header: DNSHeader) -> bytes:

@@ -38,9 +38,9 @@ class HealthPorts:
     def __init__(self, port: int, health: Callable[[], ServiceHealth]) -> None:
         self._port = port
         self._health = health
-        # The node's address; "" until the first `move`.
+        # The node's IP address, or "" until `move` sets it.
         self._address = ""
-        # Those of the two ports that are left to a pod, because it has them as host ports.
+        # Which of the two ports a pod uses as a hostPort. The agent does not listen on those.
         self._yielded: set[int] = set()
         self._changed = asyncio.Event()
         # By (host, port).
@@ -50,24 +50,24 @@ class HealthPorts:
         self._responder: HealthResponder | None = None
 
     def move(self, address: str) -> None:
-        """Sets the node's address."""
+        """Sets the node's IP address, so that `run` moves the listening sockets to it."""
         if self._port and address != self._address:
             self._address = address
             self._changed.set()
 
-    def yield_to(self, claims: Iterable[HostPortKey]) -> None:
+    def yield_to(self, host_ports: Iterable[HostPortKey]) -> None:
         """Sets the host ports of the node's pods, each as (protocol, host address, port).
 
         The agent does not listen on a port that is among them.
         """
-        yielded = {port for protocol, _, port in claims if protocol == "TCP"} & {self._port, STATUS_PORT}
+        yielded = {port for protocol, _, port in host_ports if protocol == "TCP"} & {self._port, STATUS_PORT}
         if yielded != self._yielded:
             self._yielded = yielded
             if self._address:
                 self._changed.set()
 
     async def run(self) -> None:
-        """Listens from the first `move` on, until it is cancelled."""
+        """Waits until the node's address is set, and then listens until it is cancelled."""
         try:
             await self._changed.wait()
             while True:
@@ -108,8 +108,8 @@ class HealthPorts:
             except OSError as error:
                 if (host, port) not in self._reported:
                     self._reported.add((host, port))
-                    # A failure on loopback is harmless: no load balancer asks there, and another user's
-                    # cluster may have the port.
+                    # A failure on loopback is harmless, because no load balancer connects there. It happens
+                    # if another Unix user also runs an agent on this machine.
                     report = log.info if ip_address(host).is_loopback else log.warning
                     report("cannot answer health checks yet", address=host, port=port, why=error)
         return len(self._servers) == len(wanted)

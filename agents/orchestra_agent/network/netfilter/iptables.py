@@ -5,11 +5,11 @@ another table drops. So each built-in iptables chain that drops by default gets 
 agent. The jump is placed just before the default drop, which is the chain's policy or a rule that drops
 everything. Packets that the administrator's rules drop explicitly therefore stay dropped.
 
-Several nodes may share a machine, so each has its own chains, whose names come from its `KernelNames`. A
-node's `NetworkLayout` holds these names and, in one `FamilyRanges` for each IP version, its address ranges.
+Several nodes may share a machine, so each has its own chains. `KernelNames` has the names of one node's
+chains. A `NetworkLayout` holds these names, and the node's address ranges (one `FamilyRanges` per IP family).
 
-`routing/firewall.py` adds the rules, and `devices.py` removes them. `accept_commands` and `removal_commands`
-only compute commands. The other public functions block, and raise OSError.
+`accept_commands` and `removal_commands` only compute commands. The other public functions block, and raise
+OSError.
 """
 
 import ctypes
@@ -103,7 +103,7 @@ def accept_commands(
         ):
             # The first command creates the chain, or flushes it.
             commands += [f":{own_chain} - [0:0]", *(f"-A {own_chain} {rule} -j ACCEPT" for rule in wanted)]
-        # Between the jump and the default drop there may only be the jumps of other nodes on this machine.
+        # Move the jump to just before the default drop, unless only other nodes' jumps separate it from that.
         last_jumps = takewhile(
             lambda rule: rule.startswith(f"-j {IPTABLES_CHAIN_PREFIX}"), reversed(rules[: drop_index + 1])
         )
@@ -131,7 +131,8 @@ def _matches_to_accept(hook: str, family: FamilyRanges) -> list[str]:
         return [f"-s {pods}", f"-d {pods}", "-m conntrack --ctstate DNAT"]
     if hook == "OUTPUT":
         return [f"-d {pods}"]
-    # Pods may reach DNS and Services, which both use DNAT. The machine's other ports stay closed to them.
+    # The agent's nftables rules DNAT pods' packets for Services and for the node's DNS server, so the state
+    # DNAT matches those. Pods cannot open connections to the machine's other ports through these rules.
     icmp = "icmp" if family.version == 4 else "ipv6-icmp"
     return [f"-s {pods} -m conntrack --ctstate RELATED,ESTABLISHED,DNAT", f"-s {pods} -p {icmp}"]
 
@@ -146,7 +147,8 @@ def _drops_everything(rule: str, listing: Sequence[str]) -> bool:
     target = _unconditional_target(rule)
     if not target:
         return False
-    # ufw logs a packet as blocked just before its policy drops it, so its logging counts as the drop.
+    # ufw's after-logging chains log every packet as blocked, just before the policy drops it. They count as
+    # the drop, so that the agent's jump comes before them, and pods' packets are not logged as blocked.
     if target in ("DROP", "REJECT") or re.match(r"ufw6?-after-logging-", target):
         return True
     for inner in _rules_of(target, listing):

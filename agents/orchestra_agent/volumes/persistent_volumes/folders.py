@@ -1,12 +1,12 @@
 """Creates and erases the directories of provisioned local PersistentVolumes, for `provisioner.py`.
 
-Each volume has a directory on the node, its *home*. Pods mount the subfolder `data`; the other subfolders
-hold snapshots, and copies of the volume from other nodes. A PersistentVolume gets the annotation
-`volumes.PROVIDED` once the node has reported the home's creation.
+Each volume has a directory on the node, its *home*. Pods mount the subfolder `data`. The other subfolders
+hold snapshots, and data that Orchestra copies from another node when it moves or replicates the volume. A
+PersistentVolume gets the annotation `volumes.PROVIDED` once the node has reported the home's creation.
 
-By default, a home is in the subfolder `volumes.VOLUMES_FOLDER` of `data_dir`, the agent's data directory. The
-volume's StorageClass may name another folder by an absolute path, in which case `data_dir / home_of(volume)`
-ignores `data_dir`.
+By default, a home is in the subfolder `volumes.VOLUMES_FOLDER` of `data_dir`, the node agent's data
+directory. If the volume's StorageClass names another folder, `home_of(volume)` is an absolute path, and
+pathlib's `data_dir / home_of(volume)` is just that path.
 """
 
 import asyncio
@@ -42,14 +42,15 @@ class DiskFolders:
     """Implements `provisioner.VolumeFolders` on the node's real disks.
 
     `are_mounted` is true if each volume's `data` folder is bind-mounted into its containers. Only the agent's
-    user may then enter a home. Otherwise containers reach `data` through the home, so all users may enter.
+    user may then enter a home. Orchestra can also run containers without mounts of their own. Those open
+    `data` by its path on the node, so every user must be able to pass through the home.
     """
 
     def __init__(self, data_dir: Path, *, are_mounted: bool) -> None:
         self._data_dir = data_dir.absolute()
         # DATA_DIR_MODE is 0o711: any user may pass through the directory, but may not list it.
         self._home_mode = 0o700 if are_mounted else DATA_DIR_MODE
-        # One thread at most provisions and one erases, so that many volumes cannot exhaust the thread pool.
+        # These locks limit this class to two threads, so that many volumes cannot exhaust the thread pool.
         self._providing = asyncio.Lock()
         self._erasing = asyncio.Lock()
 

@@ -29,7 +29,7 @@ _dumps = large_json.encoder(check_circular=False)
 
 def v3_json(routes: Sequence[RestRoute]) -> Iterator[bytes]:
     """Yields the OpenAPI v3 document for the routes of one version of an API group."""
-    # It collects the schemas that the paths refer to, in the format of this major version of OpenAPI.
+    # `generate_paths` records in `definitions` which schemas the paths refer to.
     definitions = Definitions(major=3)
     yield f'{{"openapi":"3.0.0","info":{_dumps(INFO)},"paths":{{'.encode()
     yield from _members(generate_paths(routes, definitions))
@@ -41,9 +41,9 @@ def v3_json(routes: Sequence[RestRoute]) -> Iterator[bytes]:
 class V2JsonWriter:
     """Writes the OpenAPI v2 document, which covers all groups, in parts that can be cached separately.
 
-    All built-in kinds together have one part with their paths, and one with their schema definitions. These
-    two are written with `is_first`. Each custom kind and each aggregated API has two parts of its own, so
-    only those have to be written again when it changes.
+    A part is a run of entries in the document's "paths" object or in its "definitions" object. In each of
+    the two objects, the built-in kinds share the first part, and each custom kind or aggregated API has one
+    of its own. A part that is not the first (`is_first` is False) begins with a comma.
     """
 
     def definitions(self) -> Definitions:

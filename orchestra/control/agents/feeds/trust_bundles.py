@@ -1,9 +1,9 @@
 """Builds the synthetic ConfigMaps that carry ClusterTrustBundles to nodes.
 
-Agents (the node daemons) do not know ClusterTrustBundles. For each clusterTrustBundle projection in a pod's
-volumes, `config.ConfigFeed` sends the pod's node a ConfigMap. It has the selected certificates under the key
-`CERTIFICATES`, or an error message under the key `PROBLEM`. These ConfigMaps are not in the store.
-`orchestra.objects.pods.trust_bundles` defines their names and keys.
+Node agents (Orchestra's kubelets) do not read ClusterTrustBundles. Instead, for each clusterTrustBundle
+projection in a pod's volumes, the control plane sends the pod's node a ConfigMap (see `config.py`). It has
+the selected certificates under the key `CERTIFICATES`, or an error message under the key `PROBLEM`. These
+ConfigMaps are not stored as API objects. `orchestra.objects.pods.trust_bundles` defines their names and keys.
 """
 
 from typing import Final
@@ -29,7 +29,7 @@ class TrustBundles:
     def __init__(self, informers: Informers) -> None:
         self.informer = informers.of(CLUSTER_TRUST_BUNDLE)
         self.informer.add_index(_BY_SIGNER, lambda bundle: (bundle.spec.signerName,))
-        # The data of each ConfigMap, by its name. All pods of a workload have the same projection.
+        # The data of each ConfigMap, by its name. Equal projections get the same name, and share an entry.
         self._cached: dict[str, dict[str, str]] = {}
 
     def clear_cache(self) -> None:

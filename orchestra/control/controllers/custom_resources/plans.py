@@ -1,6 +1,6 @@
 """Decides, without I/O, which names a CustomResourceDefinition gets and whether it is established.
 
-The controller in `definitions` writes the resulting status. Names are compared as *name keys*:
+The controller in `definitions.py` writes the resulting status. Names are compared as *name keys*:
 `GROUP/resource/NAME` for a plural, a singular or a short name, and `GROUP/kind/NAME` for a kind or a list
 kind. Only one definition or built-in resource may hold each name key.
 
@@ -25,9 +25,9 @@ from orchestra.pb.apiextensions import CustomResourceDefinition
 _APPROVAL: Final = "api-approved.kubernetes.io"
 _CONFORMANT: Final = "KubernetesAPIApprovalPolicyConformant"
 _ACCEPTED: Final = "the initial names have been accepted"
-# `built_in()` returns Orchestra's stored built-in resources. These others are served but never stored: their
-# kind names, by API group. "Node" and "Pod" are listed to reserve the metrics API's plurals `nodes` and
-# `pods`.
+# The built-in kinds that are served but never stored, by API group. `built_in()` returns only the stored
+# ones. Each plural is derived as the lower-case kind plus "s". The metrics API's real plurals are `nodes` and
+# `pods`, so "Node" and "Pod" are listed too.
 _UNSTORED: Final = {
     "authentication.k8s.io": ("SelfSubjectReview", "TokenReview"),
     "authorization.k8s.io": (
@@ -121,7 +121,7 @@ def _established_condition(definition: CustomResourceDefinition) -> Condition:
     if bundle := definition.spec.conversion.webhook.clientConfig.caBundle:
         from orchestra.base.go_x509.pem import bundle_problem
 
-        # This returns an error message if the bundle has no certificate, and otherwise "".
+        # `bundle_problem` returns an error message if the bundle has no certificate, and otherwise "".
         if bundle_problem(bundle):
             return Condition(
                 ESTABLISHED, False, "InvalidCABundle", "The conversion webhook CABundle is invalid"

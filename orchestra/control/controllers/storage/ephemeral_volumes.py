@@ -32,8 +32,8 @@ class EphemeralVolumesReconciler:
         # The informers of pods, claims and volumes, with lookups between them such as `pods_using` a claim.
         self._caches = caches = VolumeCaches(context.informers)
         self.informers = (caches.pods, caches.claims)
-        # `parts` selects which updates call the handler, such as those of the spec. With NO_PART none does,
-        # so the handler gets only additions and deletions.
+        # `parts` is a mask of the object's parts (metadata, spec, status) whose updates call the handler.
+        # NO_PART is the empty mask, so only the creation and deletion of a pod call it.
         caches.pods.subscribe(self._pod_changed, parts=NO_PART)
         caches.claims.subscribe(self._claim_changed)
 
@@ -56,8 +56,8 @@ class EphemeralVolumesReconciler:
     def _volumes_without_claim(self, pod: core.Pod) -> list[core.Volume]:
         """Returns the ephemeral volumes whose claims are missing.
 
-        A pod needs no claims once it is not active, that is, once it has finished or is being deleted. Nor
-        does the mirror pod of a static pod, which is the only kind of pod that has a `mirrored_hash`.
+        A pod that has finished or is being deleted (not `is_active`) needs no claims. Nor does the mirror pod
+        of a static pod; `mirrored_hash` returns "" for every other pod.
         """
         return [
             volume
@@ -89,7 +89,8 @@ class EphemeralVolumesReconciler:
 def _build_claim(pod: core.Pod, volume: core.Volume) -> storage.PersistentVolumeClaim:
     template = volume.volumeSource.ephemeral.volumeClaimTemplate
     owner = controller_reference(pod)
-    # A finalizer keeps the claim while its pod exists, so the pod's foreground deletion must not wait for it.
+    # The pvc-protection finalizer keeps the claim while its pod exists. If a foreground deletion of the pod
+    # also waited for the claim, each would wait for the other.
     owner.ClearField("blockOwnerDeletion")
     metadata = meta.ObjectMeta(
         name=claim_name(pod, volume),

@@ -1,7 +1,8 @@
 """Checks with the scheduler's filters whether a set of pods would fit on a given node together.
 
-Volumes are local to a node, so pods have to follow when their volume moves. The controller that copies and
-moves volumes calls this check, through `Scheduler.why_unplaced`, to choose a target node.
+Unlike Kubernetes, Orchestra can move a local PersistentVolume to another node, and the volume's pods have to
+follow. The controller that moves volumes calls this check, through `Scheduler.why_unplaced`, to choose the
+target node.
 
 A "shape" has the fields of a pod that affect scheduling, and a ClusterView has nodes and the pods on them.
 A SchedulingCycle runs the scheduler's plugins against one ClusterView.
@@ -29,8 +30,8 @@ def why_unplaced(
     """Returns the name of a pod that would not fit on `node` and the reason, or "" if all `pods` fit.
 
     present: the pods that are on the node now. Pods that all of `pods` could preempt are ignored.
-    policies: an index of the NetworkPolicies. A pod that any of them selects fits only on a node that can
-        enforce NetworkPolicies. `first_of(pod)` returns the name of one such policy, or "".
+    policies: finds the NetworkPolicies that select a pod. In Orchestra, a pod that a NetworkPolicy selects
+        fits only on a node that can enforce NetworkPolicies.
     cluster: the scheduling cycle of the whole cluster. Without it, affinity and spread rules are not checked.
     """
     # Terminating pods need no room, and are left out. But if all of `pods` are terminating, they are checked
@@ -49,7 +50,9 @@ def why_unplaced(
         ):
             view.place(pod.metadata.uid, name, shape_of(pod))
     for pod in staying:
-        shape = without_inter_pod_rules(shape_of(pod, "" if policies is None else policies.first_of(pod)))
+        # The name of one policy that selects the pod, or "".
+        policy_name = "" if policies is None else policies.first_of(pod)
+        shape = without_inter_pod_rules(shape_of(pod, policy_name))
         if why := SchedulingCycle(view).rejection_reason(shape, view.nodes[name]):
             return f'pod "{pod.metadata.name}" ({why})'
         view.place(pod.metadata.uid, name, shape)
@@ -71,8 +74,8 @@ def _why_excluded(
         remaining = [(pod.metadata.name, replace(shape_of(pod), is_terminating=False)) for pod in staying]
         while remaining:
             # A pod may have an affinity to another one of these, so any pod that fits is added next.
-            # An exclusion is a rule with the nodes that it rules out, as a bitmask with a `bit` for each
-            # node.
+            # `exclusions` returns the affinity and spread constraints that forbid a node. `each.nodes` is a
+            # bitmask of the forbidden nodes, in which `target.bit` stands for the target node.
             reasons = [
                 next((each.reason for each in cycle.exclusions(shape) if each.nodes & target.bit), "")
                 for _, shape in remaining
@@ -80,9 +83,9 @@ def _why_excluded(
             if all(reasons):
                 return f'pod "{remaining[0][0]}" ({reasons[0]})'
             _, shape = remaining.pop(reasons.index(""))
-            # Add the pod to the node's totals and the topology counts (1), and subtract it at the end (-1).
-            view.count(target, shape, 1)
-            undo.callback(view.count, target, shape, -1)
+            # Add the pod to the node's totals and the topology counts, and subtract it at the end.
+            view.count(target, shape, sign=1)
+            undo.callback(view.count, target, shape, sign=-1)
     return ""
 
 

@@ -1,8 +1,9 @@
 """The linearizable reads that wait on one member of the Raft group, by etcd's ReadIndex protocol.
 
 The member asks the Raft algorithm (the "core") for a read index: the leader's commit index, confirmed by a
-majority. A read may proceed once the member has applied that index. The store adds reads, and the Raft loop
-(`raft_loop/driver.py`) sends the requests and delivers the answers. A "tick" is one step of Raft's timer.
+majority. A read may proceed once the member has applied that index. The key-value store calls `add` for each
+read. The Raft loop (`raft_loop/driver.py`) sends the requests and delivers the answers. A "tick" is one step
+of Raft's timer.
 
 All waiting reads share one request, and later reads wait for the next. An unanswered request is repeated
 under a new id. The answer to any of these requests serves the reads that were waiting when it was sent, so
@@ -67,19 +68,19 @@ class ReadQueue:
         self._awaiting_apply: deque[tuple[int, list[_Reader]]] = deque()
         # How many reads have ever left `_requested`, because they got an index or timed out.
         self._dequeued_count = 0
-        # By request id: how many reads had ever entered `_requested` when that request was sent. So its
-        # answer serves the first `value - _dequeued_count` reads that are there now.
+        # By request id: how many reads had ever entered `_requested` when that request was sent. If that is
+        # 10 and `_dequeued_count` is 7, the request's answer serves the first 3 reads in `_requested`.
         self._requests: dict[int, int] = {}
         # When the last request was sent.
         self._requested_at = 0.0
         # Whether the core has answered a request without an index, as it does while there is no leader. The
         # request is then repeated at the next tick.
         self._was_rejected = False
-        # For `behind_since`: a read index that arrived before it was applied, and the time of its arrival.
-        # Later indexes do not overwrite it until it has been applied.
-        self._awaited = (0, 0.0)
-        # For `behind_since`: when the oldest request since the last received index was sent, or None. Only
-        # the arrival of an index resets it, so requests are repeated until then, even if all reads time out.
+        # A read index that was not yet applied when it arrived, and the time of its arrival. It is replaced
+        # only after it has been applied, so that `behind_since` can tell how long applying takes.
+        self._unapplied_index_since = (0, 0.0)
+        # Since when this member has been asking for a read index without getting one, or None. While it is
+        # set, requests are repeated even if all reads have timed out, so that a recovery is noticed.
         self._unanswered_since: float | None = None
 
     def __len__(self) -> int:
@@ -144,17 +145,17 @@ class ReadQueue:
                     reader.succeed()
             else:
                 self._awaiting_apply.append((state.index, readers))
-                awaited_index, _ = self._awaited
+                awaited_index, _ = self._unapplied_index_since
                 if awaited_index <= applied_index:
-                    self._awaited = state.index, self._loop.time()
+                    self._unapplied_index_since = state.index, self._loop.time()
 
     @property
     def behind_since(self) -> float | None:
         """Since when reads have been waiting for a read index or for it to be applied, or else None.
 
-        If that lasts too long, the member counts as out of contact with the leader.
+        If that lasts too long, the member's health check reports that it does not keep up with the leader.
         """
-        index, since = self._awaited
+        index, since = self._unapplied_index_since
         return since if index > self.applied_index else self._unanswered_since
 
     def _dequeue(self, count: int) -> list[_Reader]:

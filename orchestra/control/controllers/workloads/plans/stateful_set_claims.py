@@ -40,9 +40,9 @@ def owners_of(
 
     `pod` is the pod with the claim's ordinal, if it exists. Owners other than the set and that pod are kept.
 
-    `is_waiting` means that the set handles its pods one by one (OrderedReady), and an unavailable pod keeps
-    it from getting to this one. The claim then gets no new owner that would have it deleted sooner. For
-    example, if the pod is evicted while a scale-down is blocked, its claim survives.
+    `is_waiting` means that the set handles its pods one by one (OrderedReady), and is held up by another,
+    unavailable pod. The set or the pod then does not become a new owner of an unowned claim, nor does the pod
+    replace the set as owner. So if the pod is evicted while a scale-down is held up, its claim survives.
     """
     present = list(claim.metadata.ownerReferences)
     own, others = _split_owners(owner, claim)
@@ -59,7 +59,7 @@ def owners_of(
     pod_may_own = is_reached or any(each.kind == "Pod" for each in own)
     if pod is not None and pod_may_own and is_scaled_away and policy.whenScaled == "Delete":
         wanted = controller_reference(pod)
-    # A claim that was kept when its pod was scaled away is not adopted later.
+    # A claim that a scale-down has left without a pod and without an owner survives the set's deletion.
     elif policy.whenDeleted == "Delete" and (is_reached or own):
         wanted = controller_reference(owner)
     else:
@@ -104,18 +104,14 @@ def is_about_to_be_deleted(owner: apps.StatefulSet, claim: VolumeClaim) -> bool:
 def ties_to_node(
     claim: VolumeClaim, volume: storage.PersistentVolume | None, classes: Sequence[storage.StorageClass]
 ) -> bool:
-    """Whether the claim's data is or will be on one node only. `volume` is its bound volume, if any.
-
-    A pod with such a claim is replaced only after that node has confirmed that the pod has stopped.
-    """
-    # A volume that Orchestra's built-in provisioner has not created is on one node only if its type is
-    # `local`.
+    """Whether the claim's data is or will be on one node only. `volume` is its bound volume, if any."""
+    # Orchestra has a built-in provisioner (PROVISIONER). `is_provisioned` is whether it created the volume.
     if volume is not None and not volumes.is_provisioned(volume):
         return volume.spec.persistentVolumeSource.HasField("local")
     # `names_class` is whether the claim specifies a StorageClass at all, even as "".
     name = volumes.storage_class_name_of(claim) if volumes.names_class(claim) else default_class(classes)
-    # The built-in provisioner creates a volume on one node. Its parameter `folder` only says in which
-    # directory. Any other parameter in the StorageClass configures replication to other nodes.
+    # The built-in provisioner keeps a volume on one node, unless the StorageClass asks for copies on other
+    # nodes. All its parameters are about such copies, except `folder`, which selects the volume's directory.
     return any(
         each.provisioner == volumes.PROVISIONER and set(each.parameters) <= {volumes.FOLDER_PARAMETER}
         for each in classes
