@@ -34,7 +34,7 @@ _MIN_CPU_SECONDS: Final = 0.01
 _OLD_OBJECTS_MAX: Final = 10_000
 # A threshold that is never reached.
 _NEVER: Final = 2**31 - 1
-# The heap is measured in blocks of Python's allocator, once in this many collections by the timer.
+# Every this many calls of `step`, the heap is measured. Its unit is the block of `sys.getallocatedblocks()`.
 _MEASURE_EVERY: Final = 20
 # The factor by which the heap may exceed its expected size before a full pass.
 _GROWTH_FACTOR: Final = 1.5
@@ -43,7 +43,8 @@ _GROWTH_BLOCKS_MIN: Final = 600_000
 # A large API request fills the heap for some seconds. So a full pass waits for this many consecutive
 # measurements above the limit.
 _HIGH_MEASUREMENTS: Final = 8
-# About the most blocks that one API request needs. An excess this large starts a full pass immediately.
+# About the most blocks that one API request needs. If the heap is this far above the limit, a request cannot
+# be the cause, and the full pass starts immediately.
 _REQUEST_BLOCKS: Final = 1_500_000
 # A heap that is expected to have more blocks than this may grow by the larger factor.
 _LARGE_HEAP_BLOCKS: Final = 2_000_000
@@ -51,8 +52,7 @@ _LARGE_GROWTH_FACTOR: Final = 3.0
 # Estimates of legitimate heap growth, in blocks. A record is an item that `count_records` counts.
 _BLOCKS_PER_RECORD: Final = 12
 _BLOCKS_PER_CONNECTION: Final = 400
-# Tasks count too, because some clients have no connection of their own here: a node that cannot reach this
-# master connects to another master, which forwards the node's gRPC stream.
+# Tasks count too, because one connection may carry the gRPC streams of many clients.
 _BLOCKS_PER_TASK: Final = 100
 
 
@@ -141,9 +141,9 @@ class CycleCollector:
 def _count_old() -> int:
     """Counts the objects of the oldest generation, without letting another thread run meanwhile.
 
-    The nested `map` calls create, measure and free the list of objects within one bytecode instruction. That
-    list refers to any tuple that another thread is still building, and if that thread ran now, it would fail
-    with a SystemError when it resizes the tuple.
+    `gc.get_objects` returns a list of the objects, which may include a tuple that another thread is still
+    building. CPython raises SystemError if that thread resizes the tuple while the list refers to it. The
+    nested `map` calls create and free the list within one bytecode instruction, so the GIL is held meanwhile.
     """
     return next(map(len, map(gc.get_objects, (2,))))
 

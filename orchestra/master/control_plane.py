@@ -7,7 +7,10 @@ when this master wins. `leader/assembly.py` creates the runner.
 A term is one period of leadership of one master. Its guards are the comparisons that are added to each
 transaction, so that the store rejects the write once the term is over. An agent is Orchestra's kubelet, and
 the hub (`AgentHub`) holds the streaming session of each agent. A `Supervisor` runs named background tasks,
-and restarts those that crash.
+and restarts those that crash. Its `forget` makes it stop listing a task once that task has finished.
+
+Unlike Kubernetes, Orchestra can scale a workload to zero while its Service is unused, and can keep copies of
+a local volume on other nodes.
 """
 
 import asyncio
@@ -91,7 +94,7 @@ class ControlPlane:
         # Whether the masters create the default ServiceCIDR, which holds the cluster's address ranges.
         self._needs_ranges = settings.default_objects
         self.informers = Informers(self.objects, self._report_unreadable)
-        # The connection state of each node. No agent has connected yet, and each gets the full grace period.
+        # Tracks which nodes have a connected agent, and which are lost.
         self.liveness = Liveness()
         self.recorder = EventRecorder(self.objects, "master", host=name)
         self.scheduler = Scheduler(
@@ -106,13 +109,13 @@ class ControlPlane:
             settings,
             api_endpoints,
             authority,
-            # Runs commands on the nodes' agents that copy the data of volumes.
-            None if api_endpoints is None else lambda commands: run_commands(self.hub, commands),
+            # Has the agents copy the data of volumes between nodes.
+            run_commands=None if api_endpoints is None else lambda commands: run_commands(self.hub, commands),
             # Returns why given pods would not fit on a given node.
-            self.scheduler.why_unplaced,
+            why_unplaced=self.scheduler.why_unplaced,
         )
-        # All pods of a workload that scales to zero share one rate limit for Events. With a limit for each
-        # pod, Events would pile up, because the workload gets new pods whenever it is scaled up again.
+        # A workload that scales to zero gets new pods each time it is scaled up again. Its pods share one
+        # rate limit for Events, because with a fresh limit for each pod the Events would pile up.
         self.recorder.rate_limit_group = self.controllers.scale_to_zero_index.event_rate_limit_group
         self.hub: AgentHub = AgentHub(
             self.objects,
@@ -126,12 +129,12 @@ class ControlPlane:
             service_use=self.controllers.service_use,  # Reports connections to Services, for scale-to-zero.
             loads=self.controllers.context.loads,  # The measured load of pods, for autoscalers.
             space=self.scheduler.space,  # The nodes' disk space for new volumes.
-            large_nodes=settings.large_nodes,
+            large_nodes=settings.large_nodes,  # A cluster with more nodes than this gets fewer heartbeats.
         )
-        # `hub.rounds` sends changes of Services and other shared objects to all agents, in batches. This
-        # makes it send them more slowly while the controllers are creating many pods at once (a "burst").
+        # The hub sends changes of Services and the like to all agents in batches, called rounds. It slows
+        # them down during a "burst", which is a time in which the controllers create many pods at once.
         self.hub.rounds.is_burst = self.controllers.context.bursts.is_active
-        # It loads and starts the controllers for Ingresses and Gateways ("the edge") when they are first
+        # Imports and starts the controllers for Ingresses and Gateways ("the edge") when they are first
         # needed. `hub.routes` delivers their HTTP routing rules to the agents.
         self.edge_loader = EdgeLoader(self.controllers.context, self.hub.routes)
         # Set when the queues hold too many keys of deleted objects. A new control plane starts without them.
@@ -147,14 +150,13 @@ class ControlPlane:
         self.informers.of(POD).before_list = self._prepare_for_pods
         # On standby, changes of a pod in quick succession are merged into one, to save CPU.
         self.informers.of(POD).set_coalescing(is_on=True)
-        # With NO_PART, the handler is not called for updates of existing objects.
-        self.informers.subscribe_all(lambda kind: kind is not EVENT, self._count_deletion, NO_PART)
+        # `parts` selects which updates of an object call the handler. NO_PART leaves only adds and deletes.
+        self.informers.subscribe_all(lambda kind: kind is not EVENT, self._count_deletion, parts=NO_PART)
         # Watches the built-in image registry, and tells all agents the digest that each tag points to.
         supervisor.start("image-tags", self.hub.tags.run)
         supervisor.start("informers", self.informers.run)
         # Keeps the scheduler's model of the cluster current while another master leads.
         supervisor.start("scheduler-view", self.scheduler.follow)
-        # `forget` drops a task from the supervisor's status once the task has finished.
         supervisor.forget("scheduler-view")
 
     async def _prepare_for_pods(self) -> None:
@@ -179,14 +181,15 @@ class ControlPlane:
 
     async def catch_up(self, term: LeaderTerm) -> None:
         """Begins a term. Returns once the caches contain everything that earlier leaders have written."""
-        # Deliver the pending changes of pods first, so that handlers do not mistake the previous leader's
-        # writes for events of this term.
+        # Stop merging changes of pods, and deliver those that were held back. They were written under the
+        # previous leader, so the handlers must get them while this control plane is still on standby.
         self.informers.of(POD).set_coalescing(is_on=False)
         await self.informers.of(POD).catch_up(self.objects.store.revision)
         self.objects.guarded_store.guards = tuple(term.guards)
         revision = await self._retry(self.objects.newest_revision, "the newest revision")
-        # A lost node's StatefulSet pods are replaced only after the node's lease has expired. In a large
-        # cluster, an earlier leader may have granted longer leases than normal. This loads the extra time.
+        # Each node holds a lease (not a Lease object): a promise that its StatefulSet pods will not be
+        # replaced for some time. This leader must honor the leases that earlier leaders have granted, so it
+        # reads from the store how long those may last.
         await self._retry(self.hub.lease_extension.load, "the duration of node leases")
         for informer in self.informers:
             if informer.kind.is_built_in:
@@ -199,7 +202,7 @@ class ControlPlane:
     async def run(self, supervisor: Supervisor, agents: AgentsEndpoint, cluster: str = "") -> None:
         """Starts the workers after catch_up(), and runs until cancelled. The caller stops the supervisor.
 
-        `cluster` is the id of the store's cluster, if it has one.
+        `cluster` is the cluster id, which changes with each restore from a backup, or "" if there is none.
         """
         supervisor.start("namespaces", self._ensure_namespaces)
         supervisor.forget("namespaces")
@@ -208,13 +211,13 @@ class ControlPlane:
         self.scheduler.start(supervisor)
         supervisor.start("edge", self.edge_loader.run)
         await self._wait_for_ranges()
-        # A reconnecting agent is sent only the changes since the last store revision that it has seen. The
-        # hub needs the cluster's id for this, because a revision from another cluster is meaningless.
+        # A reconnecting agent is sent only the changes since the last store revision that it has seen. That
+        # revision is valid only if it was seen under the same cluster id, so the hub needs the id.
         self.hub.rounds.table.cluster = cluster
         if cluster:
             guards = self.objects.guarded_store.guards
-            # The Unix time of the store's last restore from a backup, or None. The hub tells the agents of a
-            # recent restore, so that they briefly keep the pods and endpoints that the backup lacks.
+            # The Unix time of the store's last restore from a backup, or None. Pods that were created after
+            # the backup may still serve traffic, so the hub tells the agents to keep them for a short while.
             self.hub.restored_ns = await self._retry(
                 partial(last_restore_ns, self.objects, self.informers, guards, cluster),
                 "whether the store was restored",
@@ -282,8 +285,8 @@ class LeaderRunner:
     - `maintenance` starts node maintenance, such as reboots and the rebalancing of pods.
     - `cluster` returns the id of the store's cluster, which changes with a restore from a backup.
     - `consume_planned_stop` returns whether this is the first term after a graceful stop of all masters. A
-      node that has not reconnected is then assumed to be shut down rather than crashed, so that its volumes
-      do not fail over to outdated replicas.
+      node that has not reconnected yet is then assumed to be shut down rather than crashed. This keeps its
+      volumes from being replaced by their copies on other nodes, which may be older.
     - `members` is the masters' Raft group, or None on etcd.
     - `set_cold` tells the election whether this master's caches are still being filled, so that it can
       prefer another master.

@@ -17,8 +17,7 @@ if TYPE_CHECKING:
     from orchestra.pb.core_v1_volume_pb2 import *
     from orchestra.pb.core_v1_workload_pb2 import *
 else:
-    # The modules `core_v1_NAME_pb2`, in the order in which `__getattr__` imports them until it finds a name.
-    # Dependencies come first, so that few modules are loaded needlessly.
+    # `__getattr__` imports the modules `core_v1_NAME_pb2` in this order, until one has the wanted message.
     _FILES = (
         "refs",
         "container",

@@ -93,9 +93,9 @@ class WorkerContext:
     pressure_conditions: Callable[[], set[str]] = set
     # Called when a pod's allocated resources have changed, which may make room for another pod's resize.
     pod_resized: Callable[[], None] = lambda: None
-    # Waits until the node holds its lease: the masters' promise not to start the node's pods elsewhere for
-    # some time. A pod with the annotation `orchestra.dev/at-most-one: "true"` waits for it before it starts,
-    # so that the pod and its replacement on another node never run at the same time.
+    # Waits until the node holds a lease. That is no Lease object, but the master's promise not to replace the
+    # node's pods for some time. Only pods with the annotation `orchestra.dev/at-most-one: "true"` wait for it
+    # before they start, so that such a pod never runs at the same time as its replacement on another node.
     wait_for_lease: Callable[[], Awaitable[None]] = _do_nothing
     # Set while the node's IP address is assigned to one of the machine's network interfaces.
     address_assigned: asyncio.Event = field(default_factory=_already_set_event)
@@ -103,10 +103,10 @@ class WorkerContext:
     tokens: NodeTokens = field(default_factory=NodeTokens)
     # Connects pods to the pod network.
     network: PodLinks = field(default_factory=PodLinks)
-    # Returns the loopback addresses at which the node proxies a Service. They are for pods that cannot reach
-    # cluster IPs, as on a node without a pod network.
+    # On a node without a pod network, pods share the host's network and cannot reach cluster IPs. The agent
+    # proxies Services for them at loopback addresses instead. This returns those addresses for a Service.
     loopback_addresses: LoopbackLookup = no_loopback_addresses
-    # For the same pods: writes the names of Services into the pod's /etc/hosts.
+    # Writes the names of Services into the /etc/hosts of a pod that cannot reach cluster IPs.
     write_service_names: Callable[[core.Pod], Awaitable[None]] = _do_nothing
     # Called before each start of a container of the pod that proxies Ingress traffic on this node. It writes
     # that proxy's configuration. Raises: OSError.
@@ -121,8 +121,8 @@ class WorkerContext:
     # How much longer than usual the master may need to take a deleted pod out of its Services on all nodes.
     # The master sets it for large clusters.
     drain_delay_ns: int = 0
-    # The uids of the starting pods whose Pending status is being held back for a moment. Most pods are
-    # running by then, which saves the master a write.
+    # The uids of the starting pods whose Pending status has not been sent yet. It is delayed briefly, so that
+    # a pod that starts quickly reports only Running, which saves the master a write.
     delayed_reports: set[str] = field(default_factory=set)
 
     @property
@@ -130,7 +130,8 @@ class WorkerContext:
         """Why containers here run on the node's files instead of their images, or "" if they use images."""
         if self.settings.ignores_images:
             return "this node's agent runs with --images=ignore"
-        # Without Linux namespaces, a node cannot run ordinary container images.
+        # Without Linux namespaces, a node cannot run ordinary container images. The message says that it runs
+        # only plain folders of files that users have uploaded with `orchestra push`.
         return "" if self.runtime.isolation == NAMESPACES else ONLY_PUSHED_FOLDERS_MESSAGE
 
     def record(self, pod: core.Pod, event_type: str, reason: str, message: str) -> None:

@@ -2,8 +2,9 @@
 
 `master/run.py` creates the `ApiServer` and adds further services to it. Every master serves every service,
 but only the leader (the master that runs the controllers) has the `AgentHub`. This *hub* holds a session, a
-long-lived gRPC stream, with each node's agent. Other masters forward the calls that need an agent, such as
-logs and exec, to the leader (`Forwarding`).
+long-lived gRPC stream, with each node agent (Orchestra's kubelet). Other masters forward the calls that need
+an agent, such as logs and exec, to the leader (`Forwarding`). They also relay the sessions of agents that
+connect to them instead of to the leader.
 
 A master may run as several processes. The hub is then in its *control plane process*, together with the
 controllers and the scheduler, and the other processes route such calls there.
@@ -63,7 +64,7 @@ class ApiServer:
 
     It runs as long as the process does. `serve_agents` and `stop_agents` follow the master's leadership.
 
-    objects: the store for API requests. Its writes do not depend on this master being the leader.
+    objects: the store of API objects, which requests read and write on every master.
     info: the master's name and other facts that it reports about itself.
     leader: returns the current leader, which may be this master.
     leader_changed: returns when the leader has changed (`LeaderElection.changed`).
@@ -93,8 +94,8 @@ class ApiServer:
         self._store = objects
         self._info = info
         self._forwarding = Forwarding(info.name, leader, tls)
-        # Creates the function that signs a pod's first ServiceAccount token, which the leader sends to the
-        # agent along with the pod. With the default, `no_token`, the agent has to request each token itself.
+        # Returns a function that signs a ServiceAccount token for a new pod. The hub sends the token to the
+        # agent along with the pod, which saves the agent a request. The default, `no_token`, signs none.
         self.token_signer: Callable[[Informers], PodTokenSigner] = lambda informers: no_token
         self._agents = AgentsService(info.name, leader, leader_changed, self._forwarding)
         self._server = RpcServer(
@@ -115,13 +116,14 @@ class ApiServer:
         self._route: Route | None = None
         # In such a master, returns the metrics of all its processes.
         self.all_metrics: Callable[[], Awaitable[Metrics]] | None = None
-        # Adds a service whose calls may have to go to the control plane process. `around` wraps each method.
+        # Like `self.add`, but decorates each of the service's methods with `_with_routing`.
         add = partial(self._server.add, around=self._with_routing)
         # Opens the streams to agents that calls such as logs and exec need.
         self.pod_streams = PodStreams(objects, lambda: self.hub, self._forwarding)
-        # Sends the master's own HTTP requests to webhooks and aggregated API servers. It is also installed as
-        # the transport of `objects.remote`, the client with which the object store calls webhooks.
-        self.outbound = objects.remote.transport = Outbound(objects, self.pod_streams, leader_changed)
+        # Sends the master's own HTTP requests to webhooks and aggregated API servers.
+        self.outbound = Outbound(objects, self.pod_streams, leader_changed)
+        # The object store's webhook client sends its requests this way too.
+        objects.remote.transport = self.outbound
         add(services["Logs"], LogsService(self.pod_streams))
         add(streams.DESCRIPTOR.services_by_name["Streams"], StreamsService(objects, self.pod_streams))
         # Serves the resource usage of nodes and pods, as the agents measure it.
@@ -162,6 +164,8 @@ class ApiServer:
         self._route = route
 
     def _with_routing(self, method: Method) -> Method:
+        """Wraps a method, so that `_route` can send its calls to the control plane process."""
+
         def handle(request: Any, context: Context) -> Awaitable[Any]:
             return (method.handler if self._route is None else self._route(method, context))(request, context)
 
@@ -176,10 +180,8 @@ class ApiServer:
         # Imported here, so that masters without metrics do not load it.
         from orchestra.api.grpc.prometheus import master_metrics
 
-        # The last argument is the number of agents' sessions that this master relays to the leader.
-        return await master_metrics(
-            self._store, self._server, self._info, self.hub, self._agents.relayed_session_count
-        )
+        relayed = self._agents.relayed_session_count
+        return await master_metrics(self._store, self._server, self._info, self.hub, relayed_sessions=relayed)
 
     def serve_agents(self, hub: "AgentHub") -> None:
         """Starts the hub and serves agents with it, when this master becomes the leader.

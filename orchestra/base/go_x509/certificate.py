@@ -53,17 +53,18 @@ class Certificate:
 def parse_certificate(encoded: bytes) -> Certificate:
     """Parses a certificate. Raises: Malformed.
 
-    A `DerReader` is a cursor in a series of DER elements, and is true while it has unread bytes. The text
-    that it is given (`what`) names the part for error messages. `enter` returns a reader whose `data` is the
-    contents of the next element, by default a SEQUENCE. `read` returns those contents as bytes, and
-    `read_encoded` includes the tag and the length. `is_at` checks the next tag without consuming it. The
-    context-specific tag [n] is CONSTRUCTED + n or PRIMITIVE + n.
+    A `DerReader` is a cursor in a series of DER elements, and is true while it has unread bytes. `enter`
+    returns a reader whose `data` is the contents of the next element, by default a SEQUENCE. `read` returns
+    those contents as bytes, and `read_encoded` includes the tag and the length. `is_at` checks the next tag
+    without consuming it. `what` is a label for error messages.
+
+    CONSTRUCTED (0xA0) and PRIMITIVE (0x80) are the tag bytes of ASN.1's `[0]`. Adding n gives those of `[n]`.
     """
-    whole = DerReader(encoded, "certificate")
+    whole = DerReader(encoded, what="certificate")
     outer = whole.enter()
     signed = outer.read_encoded()
-    fields = DerReader(signed, "tbs certificate").enter()
-    version = fields.enter(CONSTRUCTED, "version").read_int64() + 1 if fields.is_at(CONSTRUCTED) else 1
+    fields = DerReader(signed, what="tbs certificate").enter()
+    version = fields.enter(CONSTRUCTED, what="version").read_int64() + 1 if fields.is_at(CONSTRUCTED) else 1
     if version not in (1, 2, 3):
         raise Malformed("x509: invalid version")
     if fields.read_integer() < 0:
@@ -85,7 +86,7 @@ def parse_certificate(encoded: bytes) -> Certificate:
                 fields.read(tag)
     extensions = Extensions()
     if version == 3 and fields.is_at(CONSTRUCTED + 3):
-        extensions = parse_extensions(fields.enter(CONSTRUCTED + 3, "extensions").enter())
+        extensions = parse_extensions(fields.enter(CONSTRUCTED + 3, what="extensions").enter())
     if whole:
         raise Malformed("x509: trailing data")
     return Certificate(
@@ -97,10 +98,10 @@ def parse_certificate(encoded: bytes) -> Certificate:
         not_before=not_before,
         not_after=not_after,
         encoded_key=encoded_key,
-        public_key=parse_public_key(DerReader(encoded_key, "public key").enter()),
+        public_key=parse_public_key(DerReader(encoded_key, what="public key").enter()),
         extensions=extensions,
         algorithm=parse_algorithm(algorithm),
-        # This reads a BIT STRING, and shifts it right by its number of unused bits, which is normally 0.
+        # Reads a BIT STRING as bytes. If its length is no multiple of 8, it is padded with leading zero bits.
         signature=outer.read_aligned_bits(),
         signed=signed,
     )
@@ -109,7 +110,7 @@ def parse_certificate(encoded: bytes) -> Certificate:
 def _common_name(name: bytes) -> str:
     """Checks all attributes of a distinguished name, and returns its last common name. Raises: Malformed."""
     found = ""
-    parts = DerReader(name, "distinguished name").enter()
+    parts = DerReader(name, what="distinguished name").enter()
     while parts:
         attributes = parts.enter(der.SET)
         while attributes:

@@ -37,7 +37,7 @@ class DaemonConfiguration(Generic[T]):
         # "v" is the flag -v, the log level.
         self._reloadable = {"v", *reloadable}
         self._effective = sources.read()
-        # The logger's verbosity 1 includes info messages, which a daemon logs even with -v 0.
+        # The verbosity is 0 for warnings, 1 for info and 2 for debug. A daemon logs info even with -v 0.
         logging.configure(self.options.v + 1)
         for warning in sources.warnings:
             log.warning(warning)
@@ -56,14 +56,14 @@ class DaemonConfiguration(Generic[T]):
             return self._settings_of(copy.copy(merged.options), set(merged.origins))
 
     async def reload(self) -> None:
-        """Applies the file's reloadable flags, or nothing if the next start would reject the file."""
+        """Reads the file again and applies its reloadable flags. If any flag is invalid, nothing changes."""
         path = self._sources.path
         before = self._effective
         try:
             wanted = await asyncio.to_thread(self._sources.read)
             # Validate the whole file, including the flags that only a restart applies.
             await asyncio.to_thread(self._settings, wanted)
-            after = before.with_values_from(self._reloadable, wanted)
+            after = before.with_values_from(names=self._reloadable, other=wanted)
             settings = await asyncio.to_thread(self._settings, after)
         except OrchestraError as error:
             log.error("the configuration is wrong: keeping the settings in force", why=error)

@@ -1,11 +1,11 @@
 """Parses the arguments that name resources, as kubectl does: `pods`, `pod/web`, `deploy web api`, `all`.
 
 Built-in kinds are known locally. The server is asked for its custom resources only if an argument needs them,
-which saves a request for most commands. A parameter `custom` has one `Kind` for each served version of each
-custom resource. A server that does not support custom resources answers with NotSupported.
+which saves a request for most commands. The functions here take them as `custom`, a list with one `Kind` for
+each served version of each CustomResourceDefinition. A server without that feature answers with NotSupported.
 
-The server stores each kind in one API version. A "view" is a `Resource` that serves the same objects in
-another version, such as `hpa.v1.autoscaling`. Its attribute `stored` is the kind in the stored version.
+The server stores each kind in one API version, and may serve it in others too. Each other version is a "view"
+(a `Resource`). For example, `hpa.v1.autoscaling` names a view whose `stored` is the `Kind` of autoscaling/v2.
 """
 
 from collections.abc import Callable, Sequence
@@ -62,13 +62,13 @@ def _suggest_kind(word: str, custom: Sequence[Kind]) -> str:
     import difflib
 
     name, _, qualifier = word.partition(".")
-    # Without an API group such as `example.com`, compare with the plain names.
+    # The word does not end in a domain such as `example.com`, so compare it with names that have no group.
     if "." not in qualifier:
         known = [
             name for kind in (*KINDS, *custom) for name in (kind.plural, kind.singular, *kind.short_names)
         ]
         return next(iter(difflib.get_close_matches(word, known, n=1, cutoff=0.7)), "")
-    # Compare the part before the first dot first: a long common API group makes different names look similar.
+    # Narrow the kinds down by name alone, because a long common API group makes different names look similar.
     alike = [
         kind
         for kind in custom
@@ -102,9 +102,10 @@ async def with_custom_kinds(session: Session, look_up: Callable[[Sequence[Kind]]
     except UnknownType as error:
         aggregated = await aggregated_versions(session)
         qualifier = error.word.lower().partition(".")[2]
-        named = [each for each in aggregated if qualifier.endswith(each.partition("/")[0])]
-        if named or (aggregated and not error.suggestion and not qualifier):
-            raise UsageError(f"{error}; {use_kubectl_hint(named or aggregated)}") from None
+        in_named_group = [each for each in aggregated if qualifier.endswith(each.partition("/")[0])]
+        # Point to kubectl if the word has an aggregated API's group, or has no group and is no likely typo.
+        if in_named_group or (aggregated and not error.suggestion and not qualifier):
+            raise UsageError(f"{error}; {use_kubectl_hint(in_named_group or aggregated)}") from None
         raise
 
 

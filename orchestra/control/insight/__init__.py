@@ -5,9 +5,9 @@ Its callers are the web dashboard, `orchestra why` (which explains one object's 
 
 `service.py` runs everything here for as long as this master leads. It answers three kinds of question:
 
-- The current state. `health.py` evaluates an object's health, and `cluster_index.py` keeps the results.
-  `cards.py` builds the summaries of nodes, workloads and volume claims. `overview.py` streams to each caller
-  the summaries that the caller may see, and `publisher.py` wakes those streams after each change.
+- The current state, as a live overview. `health.py` determines whether an object is healthy, and
+  `cluster_index.py` keeps the results. `cards.py` summarizes each node, workload and PersistentVolumeClaim.
+  `overview.py` streams those summaries to callers, and `publisher.py` tells it when they have changed.
 - The cause of a problem: `why/`, and `route_checks/` for Ingresses, Gateways and Services.
 - The past: `history/` has the usage and the events of the last 24 hours.
 """

@@ -43,7 +43,7 @@ def load_credentials(file: str) -> S3Credentials:
 
 
 def _read_variables(path: Path) -> dict[str, str]:
-    """Reads NAME=VALUE lines: an environment file, or the profile `default` of an AWS credentials file."""
+    """Reads the NAME=VALUE lines of a `.env` file, or of the profile `default` in an AWS credentials file."""
     try:
         with path.open(encoding="utf-8", errors="replace") as file:
             lines = file.read(_FILE_BYTES_MAX).splitlines()

@@ -2,7 +2,7 @@
 
 The `describe` methods of pods and workloads call it, and so does `orchestra rollout`. A `Description`
 collects the output: `line` adds a plain line, `field` a name with its value, `values` a name with a list, and
-`labels` a name with a map. The last argument of each is the level of indentation.
+`labels` and `annotations` a map. The last argument of each is the level of indentation.
 """
 
 from collections.abc import Mapping, Sequence
@@ -27,6 +27,7 @@ def describe_containers(
     """
     by_name = {status.name: status for status in statuses or ()}
     out.line(f"{title}:" + ("" if specs else " <none>"), level)
+    # Within a template, kubectl indents a container's name by one extra space.
     indent = " " if level else ""
     for spec in specs:
         out.line(f"{indent}{spec.name}:", 1)
@@ -74,8 +75,8 @@ def _describe_container(
 def _describe_ports(out: Description, spec: core.Container, status: core.ContainerStatus | None) -> None:
     container_ports = []
     host_ports = []
-    # `status.ports` exists only in Orchestra. It lists the host ports that the node has assigned, which are
-    # shown if the spec has none.
+    # Unlike Kubernetes, a node may pick a host port for a container port that has no `hostPort`. It reports
+    # those host ports in `status.ports`, a field that Orchestra has added.
     assigned = {port.containerPort: port.hostPort for port in status.ports} if status is not None else {}
     for port in spec.ports:
         suffix = f"/{port.protocol or 'TCP'}" + (f" ({port.name})" if port.name else "")
@@ -160,6 +161,7 @@ def _resource_ref_value(spec: core.Container, selector: core.ResourceFieldSelect
     section, _, resource = selector.resource.partition(".")
     quantities = spec.resources.limits if section == "limits" else spec.resources.requests
     if resource not in quantities:
+        # For an unset limit, the downward API gives the node's allocatable amount, which is unknown here.
         return "node allocatable" if selector.resource in ("limits.cpu", "limits.memory") else "0"
     # `nanos` is a quantity as an integer, in billionths.
     divisor = parse_quantity(selector.divisor.string or "1").nanos or parse_quantity("1").nanos
@@ -241,9 +243,9 @@ def describe_template(out: Description, template: core.PodTemplateSpec) -> None:
     if template.spec.serviceAccountName:
         out.field("Service Account", template.spec.serviceAccountName, 1)
     if template.spec.initContainers:
-        describe_containers(out, "Init Containers", template.spec.initContainers, None, 1)
-    describe_containers(out, "Containers", template.spec.containers, None, 1)
-    describe_volumes(out, template.spec.volumes, 1)
+        describe_containers(out, "Init Containers", template.spec.initContainers, statuses=None, level=1)
+    describe_containers(out, "Containers", template.spec.containers, statuses=None, level=1)
+    describe_volumes(out, template.spec.volumes, level=1)
     if template.spec.priorityClassName:
         out.field("Priority Class Name", template.spec.priorityClassName, 1)
     out.labels("Node-Selectors", template.spec.nodeSelector, 1)

@@ -1,7 +1,7 @@
 """Small validation helpers for webhooks, autoscalers, FlowSchemas, CustomResourceDefinitions and the like.
 
-Each function `*_problem` returns an error message, or None if the text is valid. So do the `dns_*` functions
-of the module `names`. `FieldErrors` collects the errors of an object, each with the path of its field.
+The functions `*_problem` and `names.dns_*` return an error message, or None if the text is valid.
+`FieldErrors` collects the errors of an object, each with the path of its field.
 """
 
 import re

@@ -1,8 +1,8 @@
 """Matches requests against RBAC rules, and computes the keys by which bindings are indexed.
 
 `security/access/authz/authorizer.py` uses it to authorize requests. The admission plugin `NoEscalation` uses
-this module to keep users from granting rights that they do not have. A "right" is one verb on one resource or
-path. Both a request and a right are represented by `Attributes`, as in Kubernetes' authorizer.
+it to keep users from granting rights that they do not have. A "right" is a single permission, such as `get`
+on `pods`. It is represented by the `Attributes` (verb, resource, name and so on) of the request it permits.
 
 Source: Kubernetes, "Using RBAC Authorization".
 """
@@ -20,9 +20,9 @@ def allows(rules: Iterable[rbac.PolicyRule], attributes: Attributes) -> bool:
 
 
 def covers(rules: Iterable[rbac.PolicyRule], right: Attributes) -> bool:
-    """Whether the rules grant a right from `expand_rules`.
+    """Whether the rules grant the whole of a right.
 
-    A right without a name applies to all objects, so a rule with `resourceNames` does not grant it.
+    An empty `right.name` means all objects of the resource, which a rule with `resourceNames` does not grant.
     """
     return any(
         _rule_allows(rule, right) for rule in rules if right.name or right.path or not rule.resourceNames

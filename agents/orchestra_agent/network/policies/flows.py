@@ -4,9 +4,9 @@ The nftables rules check only a connection's first packet. So `enforcer.py` uses
 kernel's conntrack entries (*flows*), and to delete those that are now forbidden. Their next packets are then
 checked again.
 
-The *model* is the agent's copy of the content of the nftables table that enforces NetworkPolicies. The
-*layout* describes the node's pod network, and its `families` have the ranges of each IP family. A pod's
-*number* is the offset of its address in the node's pod CIDR.
+A `PolicyTableModel` is the node agent's in-memory copy of the nftables table that enforces NetworkPolicies. A
+`NetworkLayout` has the CIDRs of the pod network, with one entry in `families` for each IP family in use. A
+pod's *number* is the offset of its address in the node's pod CIDR.
 
 All functions block, and raise OSError. `in_pod_network` runs a function in the network namespace that
 contains the pod network, which is a separate one if the agent is not root.
@@ -55,8 +55,9 @@ class FlowChecker:
 
     def forbids(self, flow: ConntrackEntry) -> bool:
         """Returns whether a policy forbids a flow. `flow.client` is the source of its first packet."""
-        # The server is the source of the replies, which is the destination after DNAT. But the node's DNS
-        # server is reached by DNAT to some other port, and policies still treat that as port 53.
+        # Policies apply to the destination after DNAT, which is the source of the replies. DNS is the
+        # exception: DNAT redirects port 53 to the port on which the node's DNS server really listens, but
+        # policies must still see port 53.
         is_dns = flow.reply_source.host == self._dns_address and flow.original_destination.port == DNS_PORT
         port = DNS_PORT if is_dns else flow.reply_source.port
         return not self._allows(flow.client.host, flow.reply_source.host, flow.protocol, port)
@@ -76,8 +77,8 @@ class FlowChecker:
         ip = ip_address(address)
         family = self._layout.family(ip.version)
         if family is not None and ip in family.cluster_cidr:
-            # The node's proxy for Ingresses connects from the last address of the node's pod CIDR. Unlike
-            # the node's other connections, the proxy's must be allowed by the policies.
+            # The node runs an HTTP proxy that serves Ingresses, and whose source address is the last one of
+            # the node's pod CIDR. Policies do apply to the proxy, so that address does not count as the node.
             host_mask = int(family.node_cidr.hostmask)
             if int(ip) & host_mask == host_mask:
                 return False
@@ -130,7 +131,8 @@ def end_forbidden(
             destination = ip_address(flow.reply_destination.host)
             ports = port_key(flow.reply_source.port) + port_key(flow.reply_destination.port)
             reply_keys.setdefault(source.version, set()).add(source.packed + destination.packed + ports)
-    # The sets are named `ended4` and `ended6`. `NOTHING, b""` means that an element has only a key.
+    # The sets are named `ended4` and `ended6`. An element is a key, followed by the type and the bytes of an
+    # optional netlink attribute. The type NOTHING omits that attribute.
     sets.commit(
         table,
         [

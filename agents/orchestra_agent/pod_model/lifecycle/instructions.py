@@ -29,7 +29,8 @@ class StartContainer:
 
     container: str
     run: int
-    # The run whose PID namespace an ephemeral container joins, as `<container>/<run>`, or "".
+    # For an ephemeral container with a targetContainerName: that container and its run, such as "web/2". The
+    # ephemeral container joins its PID namespace. Otherwise "".
     target: str = ""
 
 
@@ -39,6 +40,7 @@ class SignalContainer:
 
     container: str
     run: int
+    # The signal's number, such as 15 for SIGTERM.
     number: int
 
 
@@ -96,10 +98,10 @@ class SetTimer:
 
 @dataclass(frozen=True, slots=True)
 class AwaitDrain:
-    """Do nothing. This only announces that a deleted pod has begun to wait for its traffic to stop.
+    """A deleted pod has begun to wait for its traffic to stop. The worker has nothing to do for this.
 
-    The state machine stops the pod's containers once the master (the control plane) confirms that no node
-    routes connections to the pod any more, or once a timer expires.
+    The wait ends when the master (the control plane) confirms that no node routes connections to the pod any
+    more, or when a timer expires. The state machine then emits the instructions that stop the containers.
     """
 
 
@@ -113,7 +115,7 @@ class RecordEvent:
     message: str
     # The container's name, or "" for an Event about the whole object.
     container: str
-    # The number of occurrences that this Event stands for.
+    # How many times it has happened. Repeats are reported as one Event with a count.
     times: int = 1
 
 

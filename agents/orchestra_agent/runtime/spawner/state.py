@@ -1,7 +1,7 @@
 """Serializes the spawner's state, so that another version of its code can take over.
 
 The spawner is the node's container runtime: a separate process that is the parent of all containers. To
-upgrade, it calls execve(2) on the other version (in `server/reexec.py`), and passes this state along.
+upgrade, it replaces its own program with execve(2) (in `server/reexec.py`), and passes this state along.
 
 Everything that must survive an upgrade is an attribute of a `Serializable` class, and is plain data: numbers,
 text, bytes, collections, or other Serializable objects. A file descriptor is stored as its number. A new
@@ -32,9 +32,9 @@ class StatePart:
 
     # Attributes that are not stored, because each version creates them itself.
     TRANSIENT: ClassVar[tuple[str, ...]] = ()
-    # For each renamed attribute, the name that released versions use for it. It is stored under that name.
+    # Maps a renamed attribute to its old name. It is stored under the old name, which older versions expect.
     STATE_FIELDS: ClassVar[dict[str, str]] = {}
-    # Attributes that are StateParts themselves. Their fields are stored among this object's own.
+    # Attributes that are StateParts themselves. Their fields are merged into this object's, without nesting.
     PARTS: ClassVar[tuple[str, ...]] = ()
 
     def state(self) -> dict[str, object]:
@@ -61,7 +61,7 @@ class StatePart:
 class Serializable(StatePart, ABC):
     """An object that is stored as a whole, with the name of its class."""
 
-    # The class's name in the stored state, if a released version named it differently.
+    # The old name of a renamed class. It is stored under that name, which older versions expect.
     STATE_NAME: ClassVar[str] = ""
 
     @classmethod

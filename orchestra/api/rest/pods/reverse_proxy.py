@@ -2,8 +2,8 @@
 
 It runs in the API server, and sends one request as HTTP/1.1 to the backend, a port of a pod or a node. The
 request goes through a tunnel that the node's agent (its daemon, like the kubelet) provides. Both bodies are
-streamed, and links in HTML are rewritten. `proxy.py` loads this module with the first such request. The proxy
-for APIServices shares the helpers for headers and upgrades.
+streamed, and links in HTML are rewritten. The proxy for APIServices shares the helpers for headers and
+upgrades.
 """
 
 import asyncio
@@ -42,7 +42,7 @@ _HOP_BY_HOP_HEADERS: Final = frozenset(
     ]
 )
 # Request headers that are not copied. `authorization` is for the API server alone, and `expect` concerns only
-# the client's connection. `forwarded_headers` computes new values for the remaining four.
+# the client's connection. `forwarded_headers` computes new values for the others.
 _NOT_COPIED_HEADERS: Final = (
     "authorization",
     "expect",
@@ -74,13 +74,16 @@ async def proxy_request(
     request = call.request
     http = h11.Connection(h11.CLIENT)
     host = f"[{address}]" if ":" in address else address
+    # `stream_request.port` is a message that describes the port to connect to. Its `port` is the number.
     port = stream_request.port.port
-    url_rewriter = UrlRewriter(prefix, request.header("host"), (host, f"{host}:{port}"))
+    url_rewriter = UrlRewriter(
+        prefix, proxy_host=request.header("host"), backend_hosts=(host, f"{host}:{port}")
+    )
     first_chunk = b"" if request.header("upgrade") else await request.read()
     head = _request_head(http, call, prefix, host, has_body=bool(first_chunk))
     try:
-        # The `Pipe` is the tunnel's in-memory send buffer.
-        async with tunnel_to(pod_streams, stream_request, Pipe()) as tunnel:
+        # The `Pipe` is an in-memory queue for the bytes that wait to be sent to the backend.
+        async with tunnel_to(pod_streams, stream_request, outbox=Pipe()) as tunnel:
             backend: ByteStream = tunnel
             if scheme == "https":
                 tls = TlsTunnel(tunnel)
@@ -116,7 +119,8 @@ def forwarded_headers(request: HttpRequest, uri: str) -> list[tuple[str, str]]:
     added = {
         # HTTP/2 may send each cookie as a header of its own.
         "cookie": "; ".join(value for name, value in request.headers if name == "cookie"),
-        # A browser passes its bearer token as a subprotocol, which the backend must not see.
+        # A browser sends its bearer token as a WebSocket subprotocol that begins with TOKEN_PROTOCOL. The
+        # backend must not see it.
         "sec-websocket-protocol": ", ".join(each for each in protocols if TOKEN_PROTOCOL not in each),
         "x-forwarded-for": ", ".join((*request.values("x-forwarded-for"), client)),
         "x-forwarded-uri": uri,
@@ -227,7 +231,7 @@ async def _rewrite_page(
         for piece in pieces(data):
             yield page.feed(piece)
             await asyncio.sleep(0)
-    # An empty chunk ends the page, and returns the remaining output.
+    # Feeding b"" tells the rewriter that the page has ended, so that it returns what it has buffered.
     yield page.feed(b"")
 
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from orchestra.pb import core
 
-# Returns a pod's token. The result is empty if the pod needs no token, or the agent has to request it itself.
+# Returns a pod's token, or b"" to send none. If the pod then needs a token, the agent calls CreateToken.
 PodTokenSigner = Callable[[core.Pod], bytes]
 
 

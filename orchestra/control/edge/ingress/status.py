@@ -4,15 +4,17 @@ Orchestra serves Ingresses with HTTP proxies on the nodes. `routing.py` converts
 them, and passes this `Translation` to the reconciler, which `controllers.py` runs. A `Problem` is the reason
 and the message of a warning Event.
 
-All Ingresses get the same addresses, which depend on the nodes that serve HTTP and HTTPS. Each of these two
-listeners of the proxies is called a "front". `FrontStatus.nodes` lists the ready nodes that serve one front,
-and `FrontStatus.is_known` is true once all ready nodes have reported. When the addresses change, a
-rate-limited sweep updates all Ingresses.
+A "front" is a listener of the proxies: there is one for HTTP and one for HTTPS. Each proxy node reports which
+fronts it serves, and a `FrontStatus` sums that up for one front. Its `nodes` are the ready nodes that serve
+the front. Its `is_known` is false while reports are still awaited, so that `nodes` may be incomplete.
+
+All Ingresses get the same addresses, which are derived from those nodes. When the addresses change, a "sweep"
+goes through all Ingresses and updates them at a limited rate.
 
 `Edge` is the state that the Ingress and Gateway controllers share, such as the route table and the proxies'
-reports. A "source" names an object with routes in that table, as KIND/NAMESPACE/NAME. SERVICE_KEY is the
-namespace and the name of the LoadBalancer Service in front of the proxies; `is_front_service` checks that
-Orchestra has created it.
+reports. A "source" is a string such as `Ingress/default/web`, which names the object that a route comes from.
+SERVICE_KEY is the namespace and the name of the LoadBalancer Service in front of the proxies;
+`is_front_service` checks that Orchestra has created it.
 """
 
 import asyncio
@@ -43,8 +45,8 @@ from orchestra.pb import core, networking
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.store.informer import latest
 
-# A sweep begins once the addresses have been stable for this long times the number of Ingresses, up to the
-# maximum. So a flapping node causes few writes.
+# A sweep begins once the addresses have been stable for a while, so that a flapping node causes few writes.
+# That wait grows with the number of Ingresses, up to the maximum.
 SETTLE_SECONDS_PER_INGRESS: Final = 0.01
 SETTLE_SECONDS_MAX: Final = 30.0
 # After this many waits, the sweep begins even if the addresses are still changing.
@@ -87,9 +89,8 @@ def common_report(http: FrontStatus, https: FrontStatus, service: core.Service |
     node_ports: dict[tuple[str, ...], list[int]] = {}
     for node in (*http.nodes, *https.nodes):
         node_ports.setdefault(node.public_addresses, []).append(node.port)
-    # The load balancer's address is shown only if some node has an address other than loopback.
-    is_routed = any(not ip_address(each).is_loopback for addresses in node_ports for each in addresses)
-    if service is not None and is_routed:
+    has_reachable_node = any(not ip_address(ip).is_loopback for addresses in node_ports for ip in addresses)
+    if service is not None and has_reachable_node:
         for each in service.status.loadBalancer.ingress:
             status.loadBalancer.ingress.add(ip=each.ip or None, hostname=each.hostname or None)
     if not status.loadBalancer.ingress:
@@ -116,8 +117,8 @@ class _ServedIngress:
     status: bytes
     # The problems that its translation has found.
     problems: tuple[Problem, ...] = ()
-    # Whether the translation has refused the whole Ingress. Its backends then get no requests, and it gets no
-    # address.
+    # Whether the translation has rejected the whole Ingress, for example for having too many paths. Its
+    # backends then get no requests, and it gets no address.
     is_refused: bool = False
     # The NAMESPACE/NAME of each TLS Secret that it uses.
     certificates: tuple[str, ...] = ()
@@ -149,7 +150,7 @@ class IngressStatusReconciler:
         # The new Ingresses that wait for the nodes to apply their routes.
         self._new: dict[Key, _ServedIngress] = {}
         self._has_new = asyncio.Event()
-        # The Ingresses to reconcile as soon as `_common_report` is known, without waiting for a sweep.
+        # The Ingresses to queue again as soon as `_common_report` is known, without waiting for a sweep.
         self._awaiting_report: dict[Key, None] = {}
 
     def subscribe(self) -> list[Callable[[], None]]:
@@ -200,8 +201,8 @@ class IngressStatusReconciler:
         ).problems
 
     def _ingress_changed(self, old: networking.Ingress | None, new: networking.Ingress | None) -> None:
-        # An emptied status is written again at once. Any other status stays until the next sweep, so that two
-        # ingress controllers that both serve an Ingress do not overwrite each other in a tight loop.
+        # If someone has removed all addresses from the status, restore them at once. Wrong addresses stay
+        # until the next sweep, so that two ingress controllers do not overwrite each other in a tight loop.
         if new is not None and not new.status.loadBalancer.ingress and key_of(new) in self._served:
             self.queue.add(key_of(new))
 
@@ -216,8 +217,9 @@ class IngressStatusReconciler:
             self._update_common_report()
 
     def _rejections_changed(self, name: str) -> None:
-        """Handles a change in a route conflict, or in what a proxy has refused to load.
+        """Handles a change in which rules or certificates are not served.
 
+        They are not served if they conflict with those of an older object, or if a proxy cannot load them.
         `name` is the affected source, or the NAMESPACE/NAME of a TLS Secret.
         """
         match name.split("/"):
@@ -379,9 +381,9 @@ def _path_of(match: bytes) -> str:
 def _conflict_problems(conflicts: list[RouteConflict]) -> Iterator[Problem]:
     """Yields a problem for each conflict that an Ingress has lost.
 
-    A conflict's `winner` is the older source that is served instead, or "" if the host would have too many or
-    too large rules. If there is a winner, `match` is the encoded rule that has lost, or None if a certificate
-    has lost. A rule that loses on both fronts yields the same problem twice.
+    When two sources define the same path or a certificate for one host, the older source is the `winner`.
+    `match` identifies the losing rule, and is None in a conflict over a certificate. An empty `winner` means
+    that the host would exceed its limits. A rule that loses on both fronts yields the same problem twice.
     """
     for conflict in conflicts:
         host = conflict.host.name or "all hosts"
@@ -396,7 +398,7 @@ def _conflict_problems(conflicts: list[RouteConflict]) -> Iterator[Problem]:
         else:
             path = _path_of(conflict.match)
             if path == ACME_CHALLENGE_PATH and conflict.host.front != HTTPS_FRONT:
-                # Orchestra adds a rule for this path by itself, to exempt ACME challenges from a redirect to
-                # HTTPS. A warning would name a rule that the user has not written.
+                # When HTTP redirects to HTTPS, Orchestra generates an HTTP rule for this path, so that ACME
+                # challenges are not redirected. Do not warn about a rule that the user has not written.
                 continue
             yield Problem("Conflict", f"The path {path} of {host} belongs to the older {kind} {name}")

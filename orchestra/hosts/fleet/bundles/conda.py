@@ -1,8 +1,8 @@
 """A helper program that downloads Python and its dependencies from a conda channel, for any architecture.
 
 `orchestra fleet` installs Orchestra on hosts over SSH. When it needs a Python for a host, `pythons.py` runs
-this module with `python -m`. It is a separate process because the conda library py-rattler may be installed
-only in Orchestra's cache folder, and because that library's threads cannot be cancelled.
+this module with `python -m`. It is a separate process for two reasons: the conda library py-rattler is
+installed on demand into a folder outside the normal import path, and its threads cannot be cancelled.
 
 Its arguments are those of `_download`, followed by folders to add to the import path.
 """
@@ -36,7 +36,7 @@ async def _download(channel: str, subdir: str, glibc: str, python: str, folder: 
     client = rattler.Client.default_client()
     records = await rattler.solve(
         [channel],
-        # The pattern excludes the free-threaded build, whose name ends in "t" and which needs other wheels.
+        # A build string such as `*_cp313` excludes Python's build without the GIL, which is `*_cp313t`.
         [f"python {python}.* *_cp{python.replace('.', '')}"],
         gateway=rattler.Gateway(cache_dir=Path(folder, "index"), client=client),
         platforms=[rattler.Subdir(subdir), "noarch"],

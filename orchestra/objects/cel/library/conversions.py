@@ -1,13 +1,13 @@
 """CEL's type conversions: `int()`, `uint()`, `double()`, `bool()`, `bytes()`, `string()`, `dyn()`, `type()`.
 
 The conversions to timestamps and durations are in `times.py`. Each `function(...)` at the end declares one
-overload: its name, its parameter types, its result type, its implementation and optionally its cost. `A` is a
-type variable.
+overload: its name, its parameter types, its result type, its implementation and optionally a function that
+computes its Kubernetes CEL cost. `first_argument_scan_cost` is proportional to the argument's length. The
+type `A` stands for any CEL type. COMPARABLE lists the scalar types, including timestamps and durations.
 
-The argument `run` tracks the two budgets of the current evaluation, which fails if either is used up. One is
-Kubernetes' CEL cost; `first_argument_scan_cost` makes it proportional to the argument's length. The other,
-"work", covers operations that take time or memory but have little or no cost in Kubernetes. `charge_work(n)`
-spends n units of work, and `charge_string(n)` spends the work of creating a string of n characters.
+Besides Kubernetes' cost limit, Orchestra gives each evaluation a budget of CPU time and memory, called
+"work". `run.charge_work(n)` spends n units of it, and `run.charge_string(n)` spends the amount for a string
+of n characters. Both raise an error once the budget is used up.
 """
 
 import math
@@ -54,7 +54,7 @@ def format_double(number: float) -> str:
 
 
 def to_string(run: EvalRun, value: Any) -> str:
-    """Implements `string(value)` for the scalar types, which COMPARABLE lists."""
+    """Implements `string(value)` for the scalar types."""
     run.charge_work(4)
     match value:
         case bool():
@@ -99,7 +99,7 @@ def _string_to_uint(run: EvalRun, text: str) -> Uint:
 
 def _string_to_double(run: EvalRun, text: str) -> float:
     run.charge_string(len(text))
-    # Infinity is valid if it is spelled `inf` or `infinity`, but not as the overflow of a number.
+    # `inf` and `infinity`, recognized by their last letter, are valid. A number that overflows is not.
     if not _DOUBLE.fullmatch(text) or (math.isinf(float(text)) and text[-1] not in "fFyY"):
         raise conversion_error("double")
     return float(text)

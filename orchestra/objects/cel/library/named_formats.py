@@ -2,8 +2,8 @@
 
 `function` and `method` declare a CEL function by its name, parameter types, result type and implementation,
 and optionally by a function that computes its cost as Kubernetes counts it. An implementation's first
-argument, `run`, is the state of the evaluation. `run.charge_work` accounts for CPU time that Kubernetes' cost
-leaves out, and raises at a limit. `Optional` is a CEL optional with a value, and NONE is the empty one.
+argument, `run`, is the state of the evaluation. `Optional` is a CEL optional with a value, and NONE is the
+empty one.
 """
 
 import re
@@ -30,7 +30,7 @@ _BASE64: Final = re.compile(r"[A-Za-z0-9+/]++={0,2}")
 
 @dataclass(frozen=True, slots=True)
 class NamedFormat(Opaque):
-    """The result of `format.<name>()`. It is `Opaque`: only this library's functions can inspect it."""
+    """The result of `format.<name>()`. `Opaque` is the base class of CEL values without visible fields."""
 
     type_name = FORMAT.name
     check: Check
@@ -79,6 +79,8 @@ _FORMATS: Final = {
 
 
 def _validate(run: EvalRun, named_format: NamedFormat, text: str) -> Optional:
+    # Besides Kubernetes' cost limit, Orchestra gives each evaluation a budget of CPU time, called "work".
+    # This spends the fixed estimate for parsing one string, and raises if the budget is used up.
     run.charge_work(PARSING_WORK)
     problem = named_format.check(text)
     return NONE if problem is None else Optional([problem])

@@ -7,17 +7,17 @@ A `Filter` describes the objects to list. It has these members:
 - `keys` returns the start and the end of the range of store keys to read.
 - `everything` is true if every object in that range matches, so that no selector has to be evaluated.
 - `scope` is the only namespace that can match, or "".
-- `refine` is a further filter for the selectableFields of custom objects, or None.
+- `refine` is None, or a function that filters custom objects by a selector on their CRD's selectableFields.
 - `check` rejects a field selector with unknown fields.
 - `exact` returns the value that the field selector requires of a field.
 
 A `BulkFilter` applies a Filter to many stored objects, and decodes almost none of them.
 
-A `ListPosition` is the content of a continue token: the list's key prefix, the next key, the revision, and
-the time of the first page. With the revision NEWEST (-1), the page is read at the store's current revision.
-If the caller passes `now`, a token is "aged", and expires, TOKEN_SECONDS after the first page.
+A `ListPosition` is the content of a continue token: the list's key prefix, the next key, the revision to read
+at, and the time of the first page (`began`). The revision NEWEST (-1) means the store's current revision. A
+token is "aged" once TOKEN_SECONDS (five minutes) have passed since `began`, unless `began` is 0.
 
-A `GuardedStore` adds deadlines to the calls of the key-value store. Its `unguarded` is the store itself.
+A `GuardedStore` wraps the key-value store, and adds a deadline to each call.
 """
 
 import asyncio
@@ -53,7 +53,7 @@ CHUNK_KEYS = 500
 _CHUNK_KEYS_MAX = 16_000
 # This many objects are decoded between two chances to yield to the event loop.
 _STEP_OBJECTS = 100
-# The most attempts to read a list at the newest revision. One fails if that revision is compacted meanwhile.
+# How many times `_read_newest` tries. An attempt fails if its revision is compacted while it reads.
 READ_TRIES = 4
 # How long a read waits for a revision that the store has not reached, and how often it polls in that time.
 FUTURE_SECONDS = 3.0
@@ -179,7 +179,10 @@ class ObjectLister:
             raise Expired("The resourceVersion for the provided list is too old.") from error
 
     async def current(self, object_filter: Filter[ObjectT]) -> tuple[list[ObjectT], Compare]:
-        """Returns all matching objects, and a comparison that holds until one is created or changed."""
+        """Returns all matching objects, and a precondition for a transaction that depends on them.
+
+        The precondition fails if any key in the filter's range has been created or changed since this read.
+        """
         page = await self.page(object_filter)
         return await self.decoded(object_filter.kind, page.kvs), object_filter.unwritten_since(page.revision)
 
@@ -196,9 +199,9 @@ class ObjectLister:
     async def _advance_past(self, revision: int, now: int) -> bool:
         """Returns whether the store is past the revision of an aged token, and advances it if necessary.
 
-        A client whose token has expired relies on getting a newer revision when it lists again. Kubernetes
-        guarantees that by writing a key every five minutes. Orchestra writes _REVISION_KEY only for such a
-        client, and no more often than that.
+        A client that lists again after its token has expired expects a higher resourceVersion, even in an
+        idle cluster. Kubernetes ensures that by writing a key every five minutes. Orchestra writes
+        _REVISION_KEY only when a client presents an aged token, and at most once in TOKEN_SECONDS.
         """
         if await newest_revision(self._store) > revision:
             return True
@@ -223,8 +226,7 @@ class ObjectLister:
     async def _read(self, object_filter: Filter, position: ListPosition, limit: int) -> RawPage:
         """Reads a page in chunks.
 
-        A list without a limit is one read. That is cheap if the store is in this process, because such a
-        store returns its entries without copying them.
+        A list without a limit is read in a single chunk.
         """
         if (page := await self._read_node(object_filter, position, limit)) is not None:
             return page
@@ -248,6 +250,7 @@ class ObjectLister:
                 return self._full_page(
                     object_filter, taken[:limit], result, replace(position, revision=revision)
                 )
+            # `count` is the number of keys from `start` to `end`, regardless of the read's limit.
             if len(result.kvs) == result.count:
                 return RawPage(taken, revision, "", None)
             is_first = start == position.start and position.revision == NEWEST
@@ -286,9 +289,11 @@ class ObjectLister:
         if not node:
             return None
         found = await self._by_node.keys_on(node)
-        if found is None or len(found[0]) > min(limit or CHUNK_KEYS, CHUNK_KEYS):
+        if found is None:
             return None
         keys, revision = found
+        if len(keys) > min(limit or CHUNK_KEYS, CHUNK_KEYS):
+            return None
         kvs = await self._store.get_all([key for key in keys if key >= position.start], revision)
         return RawPage(await BulkFilter(object_filter, self._decoder).all_selected(kvs), revision, "", None)
 
@@ -309,7 +314,7 @@ class ObjectLister:
         objects: list[ObjectT] = []
         for first in range(0, len(kvs), _STEP_OBJECTS):
             if first:
-                # All large API responses share a time budget per event loop iteration. Yield if it is spent.
+                # Yields if building API responses has already taken too long in this event loop iteration.
                 await yield_if_due(for_response=True)
             objects.extend(decode(kind, kv) for kv in kvs[first : first + _STEP_OBJECTS])
         return objects
@@ -325,6 +330,7 @@ async def wait_for_revision(store: GuardedStore, revision: int) -> None:
 
     Raises: DeadlineExceeded after FUTURE_SECONDS, with the cause that makes Kubernetes' clients list again.
     """
+    # This is the newest revision that this process has seen, which is known without a request.
     if revision <= store.unguarded.revision:
         return
     for poll in range(_FUTURE_POLLS + 1):

@@ -28,8 +28,8 @@ from orchestra_agent.network.ingress.haproxy.escaping import (
     quote_for_message,
 )
 
-# Routes are looked up in HAProxy maps, which cannot tell two keys apart if they share a prefix of more than
-# 2,047 bytes. A key consists of the listening port, the host and the path, so the path's limit is lower.
+# Routes are looked up in HAProxy maps, whose keys are reliable only up to 2,047 bytes. This limit leaves room
+# for the listening port and the host, which are also part of a key.
 _PATH_BYTES_MAX: Final = 1750
 # The bytes that stay percent-encoded in a normalized path.
 _KEPT_ENCODED: Final = re.compile(rb"[\x00-\x20#%?\x7f]")
@@ -60,8 +60,9 @@ UNUSUAL_ACL: Final = "acl unusual var(txn.path) -m sub " + " ".join(
 # A fragment, an encoded null byte, or a percent sign that starts no valid escape.
 _MALFORMED: Final = escape_word("#|%00|%(?![0-9a-fA-F]{2})")
 _ENCODED_DOTS: Final = escape_word(rf"/(?:%2[eE]{_DOT}?|\.%2[eE])(?:/|$)")
-# The frontend rules that reject ambiguous paths, and store the normalized path in txn.path. They also discard
-# txn.to, the result of the route look-up with the raw path, so that the frontend looks the route up again.
+# The frontend rules that reject ambiguous paths, and store the normalized path in txn.path. By then the
+# frontend has looked up a route for the raw path, and stored it in the variable txn.to. These rules unset
+# that variable, so that the frontend repeats the look-up with the normalized path.
 NORMALIZATION_RULES: Final = (
     f"http-request deny deny_status 400 if unusual {{ path -m reg {_MALFORMED} }}",
     f"http-request set-path %[path,regsub(%2e,.,gi)] if unusual {{ path -m reg {_ENCODED_DOTS} }}",
@@ -78,8 +79,8 @@ def normalized_path(match: routes.Match) -> str:
 
     Bytes that are not valid UTF-8 are returned as surrogates.
     """
-    # `checked_text` rejects a text that is too long or has a null character. "the path" is for its error.
-    path = re.sub(rb"[/\\]+", b"/", unquote_to_bytes(checked_text(match.value, "the path")))
+    # `checked_text` rejects a text that is too long or has a null character.
+    path = re.sub(rb"[/\\]+", b"/", unquote_to_bytes(checked_text(match.value, what="the path")))
     if path[:1] not in (b"", b"/"):
         raise UnservableRule(f"the path {quote_for_message(match.value)} does not begin with a slash")
     path = _KEPT_ENCODED.sub(lambda found: b"%%%02X" % found[0][0], path)
@@ -94,12 +95,12 @@ def normalized_path(match: routes.Match) -> str:
 
 def path_rewrite_rules(change: routes.PathChange, match: routes.Match) -> list[str]:
     """Returns the backend rules that rewrite a path which `match` has matched. Raises: UnservableRule."""
-    # The new path is a whole path, a "prefix" that replaces the matched prefix, or a "template" with $1 to
-    # $9.
+    # `how` names the field that is set. "prefix" replaces only the matched prefix, and "template" may refer
+    # to the pattern's groups as $1 to $9. "whole" is a fixed new path.
     how = change.WhichOneof("change")
     if how is None:
         return []
-    path = quote(checked_text(getattr(change, how), "the new path"), safe="/%:@!$&'()*+,;=")
+    path = quote(checked_text(getattr(change, how), what="the new path"), safe="/%:@!$&'()*+,;=")
     is_pattern = match.type == routes.Match.PATTERN
     if how == "template" and is_pattern:
         return _template_rules(path, match.value)
@@ -124,8 +125,8 @@ def path_rewrite_rules(change: routes.PathChange, match: routes.Match) -> list[s
 def _template_rules(template: str, pattern: str) -> list[str]:
     """Returns the rules that replace the path by a template, in which $1 to $9 are the pattern's groups.
 
-    If the pattern matches the path while it is still percent-encoded, the groups are taken from that form.
-    Otherwise they are taken from the decoded path, and the new path is percent-encoded again.
+    The pattern is first tried on the path as the client has encoded it, so that `/a/(.*)` captures `x%2Cy`
+    from `/a/x%2Cy`. If it does not match, it is applied to the decoded path, and the result is encoded again.
     """
     # This is the pattern anchored at both ends, with a limit on backtracking.
     whole = anchored_pattern(pattern)

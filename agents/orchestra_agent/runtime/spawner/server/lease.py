@@ -1,9 +1,11 @@
-"""Finds the pods to kill when the node's lease expires.
+"""Finds the pods to kill when the node has been out of contact with the control plane for too long.
 
-The spawner, the parent process of all containers, does this even while the agent (the node's daemon, like the
-kubelet) is not running. The lease is the time until which the control plane promises not to start this node's
-pods elsewhere. It only concerns "leased" pods: those with the annotation `orchestra.dev/at-most-one: "true"`,
-as StatefulSet pods without local data have. They are killed so that they never overlap with a replacement.
+The control plane grants each node a "lease" (not a Kubernetes Lease object): a promise not to replace the
+node's "leased" pods before a certain time. A pod is leased if it has the annotation
+`orchestra.dev/at-most-one: "true"`. When the lease expires, these pods are killed, so that none of them runs
+at the same time as its replacement on another node.
+
+The spawner, the parent process of all containers, kills them even if the node agent (the kubelet) is down.
 
 A `Sandbox` is the spawner's record of one pod. Its `lease_over` is set once `expire` has returned that pod.
 `until_ns` is the end of the lease, as a time of CLOCK_BOOTTIME.

@@ -1,8 +1,8 @@
 """Decides whether a CronJob starts a Job now, and computes its status. The CronJob controller calls this.
 
-Each scheduled time gets at most one Job, because the Job's name is derived from the time. A finished Job is
-not created again either: the history limits and ttlSecondsAfterFinished delete it only after the CronJob's
-status.lastScheduleTime shows that this scheduled time has been handled (see `is_recorded`).
+Each scheduled time gets at most one Job. While that Job exists, its name, which is derived from the time,
+prevents a second one. Later, status.lastScheduleTime prevents it. So the history limits and
+ttlSecondsAfterFinished must not delete a Job before that field has been updated (see `is_recorded`).
 
 `owned` is the Jobs that the CronJob controls. Times are seconds since the epoch.
 """
@@ -76,6 +76,7 @@ def plan(cron: batch.CronJob, owned: Sequence[batch.Job], now: int) -> CronPlan:
     job = jobs.job_from(cron, job_name(cron, due))
     job.metadata.annotations[jobs.SCHEDULED_AT] = when
     if spec.HasField("startingDeadlineSeconds"):
+        # Times that are older than the deadline do not count towards _MISSED_TIMES_MAX.
         last = max(last, now - spec.startingDeadlineSeconds)
     notice: Notice | None = None
     if _missed_times(schedule, last, now) > _MISSED_TIMES_MAX:
@@ -96,7 +97,7 @@ def _missed_times(schedule: Schedule, after: int, now: int) -> int:
 def is_active(cron: batch.CronJob, job: batch.Job) -> bool:
     """Whether a Job belongs in status.active, and counts for the concurrency policy.
 
-    As in Kubernetes, a Job that was started manually does not, unless the status lists it already.
+    As in Kubernetes, a Job from `kubectl create job --from` counts only if status.active already lists it.
     """
     if jobs.finished_condition(job) is not None:
         return False
@@ -146,7 +147,7 @@ def status_of(cron: batch.CronJob, owned: Sequence[batch.Job]) -> batch.CronJobS
 
 
 def is_recorded(cron: batch.CronJob, job: batch.Job) -> bool:
-    """Whether the CronJob's status has recorded a finished Job, so that the Job may be deleted."""
+    """Whether lastScheduleTime and lastSuccessfulTime account for a finished Job, so it may be deleted."""
     status = cron.status
     return (
         status.lastScheduleTime.seconds >= scheduled_at(job)

@@ -2,14 +2,16 @@
 
 These are pure functions, which the PersistentVolume controller (`storage.binder`) calls.
 
-A missing claim is not enough to erase a volume's data, because the store may have been restored from an older
-backup or from saved manifests. Data is erased only if the volume is being deleted itself, or has the
-annotation CLAIM_DELETED, which the controller sets when it sees the claim being deleted.
+A claim may be missing although nobody has deleted it, for example after a restore from an older backup. So a
+volume's data is erased only if the volume itself is being deleted, or has the annotation CLAIM_DELETED. The
+controller sets that annotation when it sees the claim being deleted.
 
-A volume *is provisioned* if Orchestra's built-in provisioner has created it. Its data is then in a folder on
-a node (`home_of`), and other nodes may have copies. `holders` returns the names of all these nodes. To have
-the data erased, the plan "marks the volume for erasure": it sets the annotation `ERASE` to the volume's uid.
-Each holder that has erased its files is added to the list of nodes in the annotation `ERASED_ON`.
+`is_provisioned` means that Orchestra's built-in provisioner has created the volume. Its data is then in the
+folder `home_of(volume)` on the node `node_of(volume)`. Unlike in Kubernetes, other nodes may have copies. The
+`holders` are all nodes that have the data or a copy.
+
+To have the data erased, the plan "marks the volume for erasure": it sets the annotation `ERASE` to the
+volume's uid. Each holder that has erased its files is added to the list in the annotation `ERASED_ON`.
 `VOLUME_PROTECTION` is the finalizer kubernetes.io/pv-protection.
 """
 
@@ -52,7 +54,7 @@ def claim_deleted_value(volume: storage.PersistentVolume) -> str:
 
 
 def is_erasing_allowed(volume: storage.PersistentVolume) -> bool:
-    """Whether a user has deleted the volume, or the volume has a record of its claim's deletion."""
+    """Whether the volume is being deleted, or its annotation CLAIM_DELETED has the expected value."""
     metadata = volume.metadata
     return metadata.HasField("deletionTimestamp") or metadata.annotations.get(
         CLAIM_DELETED
@@ -112,7 +114,6 @@ def _why_kept(volume: storage.PersistentVolume) -> str:
 
 def _location_phrase(volume: storage.PersistentVolume) -> str:
     """Returns the end of a sentence with the location of the data, or "" if the volume is not provisioned."""
-    # This is the node in a provisioned volume's node affinity.
     node = volumes.node_of(volume)
     return f" in {volumes.home_of(volume)} on node {node}" if node else ""
 
@@ -134,7 +135,8 @@ def _erase(volume: storage.PersistentVolume, nodes: Collection[str], now_ns: int
             ("Normal", "Erasing", f"erasing the data{_location_phrase(volume)}: {cause} was deleted"),
         )
     pending_nodes = sorted(set(volumes.holders(volume)) - volumes.listed_nodes(volume, volumes.ERASED_ON))
-    # A holder whose Node was deleted may register again, so wait for it unless a user deletes the volume.
+    # Always wait for a holder that still has a Node object. One without may rejoin the cluster, so wait for
+    # it too, until a user gives up on it by deleting the volume.
     if any(node in nodes or not is_deleted for node in pending_nodes):
         return _set_phase(
             volume, "Released", f"waiting for {', '.join(pending_nodes)} to erase the data", now_ns
