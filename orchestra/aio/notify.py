@@ -17,7 +17,7 @@ log = get_logger("service")
 _FEEDS_PER_PERIOD = 4
 # Sending may block, because the service manager's queue may be full during a boot.
 _SEND_TIMEOUT_SECONDS = 1.0
-# What `extend_stop_timeout` adds for the process's own exit.
+# The time that the process needs to exit, which `extend_stop_timeout` adds to the requested time.
 _EXIT_SECONDS = 20
 
 
@@ -50,7 +50,8 @@ def attach(loop: asyncio.AbstractEventLoop) -> None:
 def report_ready(status: str) -> None:
     """Reports that this process has started.
 
-    The machine's boot waits for this, so call it before any long wait for other machines of the cluster.
+    The service manager may hold up the machine's boot until this call. So call it before waiting for other
+    machines of the cluster, which may be down.
     """
     _ServiceManager.state = f"READY=1\nSTATUS={status}\n"
     _send("")

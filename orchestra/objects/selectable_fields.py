@@ -21,8 +21,8 @@ _INVOLVED_OBJECT_FIELDS: Final = (
     "resourceVersion",
     "fieldPath",
 )
-# The selectable fields besides the name, by the kind's plural name and API group. A built-in kind that is not
-# listed supports name and namespace.
+# The selectable fields besides metadata.name, by the kind's plural name and API group. A built-in kind that
+# is not listed supports metadata.name and metadata.namespace.
 _FIELDS: Final = {
     "certificatesigningrequests.certificates.k8s.io": ("spec.signerName",),
     "clustertrustbundles.certificates.k8s.io": ("spec.signerName",),
@@ -60,9 +60,12 @@ _ERROR_MESSAGES: Final = {
 
 
 def check_selectable(resource: Resource, selector: FieldSelector) -> None:
-    """Raises BadRequest, in Kubernetes' wording, for the first field that the resource does not support."""
-    # `resource` is a kind in one API version, and `kind` describes it regardless of version. `kind.resource`
-    # is a name like "jobs.batch". For a custom kind, `resource.selectable` has the CRD's selectableFields.
+    """Raises BadRequest, in Kubernetes' wording, for the first field that the resource does not support.
+
+    `resource` is a kind in one API version. For a custom kind, its `selectable` has the selectableFields of
+    that version in the CRD.
+    """
+    # The kind in its storage version. `kind.resource` is a name like "jobs.batch".
     kind = resource.stored
     fields: tuple[str, ...] | None
     if kind.is_built_in:

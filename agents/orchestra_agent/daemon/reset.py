@@ -28,28 +28,35 @@ _FOLDERS: Final = (
     "pods",
     "log",
     "images",
-    # The node's copies of its PersistentVolume objects.
+    # The folder "held" has the node's copies of its PersistentVolume objects.
     "held",
-    # The node's copies of its pods and their configuration, for starting without the control plane.
+    # The folder "kept" has copies of the node's pods and their configuration, to start them while offline.
     "kept",
     # The manifests of static pods.
     "manifests",
     # The files of the Ingress and Gateway proxy.
     "proxy",
     "spawner",
-    # The lowest overlayfs layer of every container image. It supplies mount points that the image may lack.
+    # An overlayfs layer for containers, with an empty /proc, /etc/hosts and so on for images that lack them.
     "mount-points",
     # The node's key and certificates, and a damaged copy of them that was set aside.
     "identity",
     "identity.damaged",
 )
-# "spawner.partial" is the temporary file for writing the node's tag (see `plan_reset`). "pause.lock" is held
-# while containers are paused with the cgroup freezer for a copy of their volume. An agent that runs without
-# root writes the ID of its pods' network to NETWORK_FILE, to join the same network after a restart.
 _FILES: Final = (
-    "spawner.sock", "spawner.tag", "spawner.tag.copy", "spawner.log", "spawner.partial", "pause.lock",
-    "agent.lock", NETWORK_FILE,
-)  # fmt: skip
+    "spawner.sock",
+    # The node's tag (see `plan_reset`), and its copy.
+    "spawner.tag",
+    "spawner.tag.copy",
+    "spawner.log",
+    # The temporary file for writing the tag.
+    "spawner.partial",
+    # Locked while containers are paused, which is done to take a consistent copy of a volume.
+    "pause.lock",
+    "agent.lock",
+    # Written only by an agent that runs without root. It identifies the network namespace of its pods.
+    NETWORK_FILE,
+)
 
 
 def _own_mounts(data_dir: Path) -> list[str]:
@@ -118,9 +125,9 @@ def _remove(data_dir: Path) -> Sequence[str]:
             raise OrchestraError(
                 f"{point} cannot be unmounted ({error.strerror}): run this as root"
             ) from None
-    # Remove every pod's directory. The second argument is called to get the uids of the pods to keep, and
-    # `set()` is empty. Unlike deleting the folder `pods`, this also removes logs outside the data directory.
-    remove_orphaned_directories(data_dir, set)
+    # Unlike deleting the folder `pods`, this also removes the pods' logs outside the data directory.
+    # `uids` is a function that returns the uids of the pods to keep, here an empty set.
+    remove_orphaned_directories(data_dir, uids=set)
     for name in _FOLDERS:
         remove_tree(data_dir / name)
     for name in _FILES:

@@ -43,9 +43,13 @@ class StatusReporter:
         self._timer: asyncio.TimerHandle | None = None
 
     def build(self, *, finished: bool = False) -> wire.PodReport:
-        """Builds a report with the current status. `finished` means that a deleted pod is completely gone."""
-        # Unlike in Kubernetes, a container's status lists its ports. A pod that shares the node's network may
-        # be assigned a free port of the node instead of its containerPort, and the status shows which one.
+        """Builds a report with the current status.
+
+        `finished` tells the master that the pod's processes have ended and its resources are released, so
+        that a deleted pod can be removed from the API.
+        """
+        # Orchestra adds each container's ports to its status. They can differ from the spec: for a pod on the
+        # node's network, the node agent may pick a free port, and pass it to the program in $PORT.
         facts = StatusFacts(self._context.node.address, self._network.ports)
         meta = self.pod.metadata
         self._status = status_of(self._state, self.pod, facts, self._status, self._context.clock.wall_ns())

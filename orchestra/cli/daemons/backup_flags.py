@@ -1,6 +1,6 @@
 """The flags of `orchestra master` for scheduled backups of the cluster.
 
-`orchestra snapshot` and `orchestra fleet` share S3_FLAGS, which describe an S3-compatible object store.
+S3_FLAGS describe an S3-compatible object store. Other commands that handle backups use them too.
 `options` is the parsed command line. It has each flag's value in the attribute that `Flag.attribute` names.
 """
 
@@ -33,7 +33,7 @@ FLAGS = (
     Flag("backup-schedule", 'When to back up: "30 2 * * *", @hourly or "@every 6h".', default="@daily"),
     Flag("backup-time-zone", "The time zone of --backup-schedule, such as Europe/Berlin (default: UTC)."),
     Flag("backup-keep", "How many scheduled backups to keep; 0 keeps all.", type="int", default=7),
-    Flag("backup-images", "Scheduled backups also hold the images that were pushed.", type="bool"),
+    Flag("backup-images", "Scheduled backups also hold the images in the built-in registry.", type="bool"),
     Flag("backup-volumes", "Scheduled backups also hold the data of all volumes.", type="bool"),
     *S3_FLAGS,
 )
@@ -50,14 +50,14 @@ def backup_settings(options: Any) -> BackupSettings | None:
     if isinstance(location, Path):
         _reject_flags(options, S3_FLAGS, "--backup-to s3://BUCKET/FOLDER")
         location = location.absolute()
-        # Backups must not lie next to the keys that decrypt their Secrets. The master keeps those keys in
-        # --key-file, which by default is in the data directory.
+        # Secrets are encrypted in a backup, so the backup folder must not also contain the encryption keys.
+        # The master keeps those in --key-file, which by default is in the data directory.
         if Path(options.key_file or options.data_dir).absolute().is_relative_to(location):
             raise UsageError(f"--backup-to: {location} holds the master's keys: name a folder without them")
     elif not location.credentials_file:
-        # Without a file name, this reads the environment. Fail now if it has no credentials, because unlike a
-        # file, the environment cannot be fixed while the master runs.
-        load_credentials("")
+        # The credentials must then come from the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Fail
+        # now if they are missing, because they cannot be added while the master runs.
+        load_credentials(file="")
     return BackupSettings(
         _schedule(options), location, options.backup_keep, options.backup_images, options.backup_volumes
     )

@@ -5,10 +5,10 @@ in `fleets/NAME.yaml` beside the client configuration, so that later commands ne
 client configuration also gets a context of that name, as in a kubeconfig, with the addresses of the masters
 (control plane servers), the cluster's CA certificates ("authorities") and an administrator's token.
 
-A `FleetOperation` is one run of a fleet command, and its `cluster` runs `orchestra` commands over SSH on a
-master's host. Each of its `remotes` is one host: `host` is its entry in the inventory, and `installed`
-describes Orchestra's installation there. A host's SSH "target" is the name or address at which SSH reaches
-it.
+A `FleetOperation` is one run of a fleet command. `FleetOperation.cluster.run(...)` runs `orchestra ...` over
+SSH on a master's host, and returns the output. `FleetOperation.remotes` has a `RemoteHost` for each host:
+`host` is its entry in the inventory, and `installed` describes Orchestra's installation there. A host's SSH
+"target" is the name or address at which SSH reaches it.
 """
 
 import getpass
@@ -89,16 +89,17 @@ class SavedFleet:
         """Inspects the hosts, and recognizes each by the node name that is installed there.
 
         A saved host that answers at a new address keeps its settings, and its former address is forgotten.
-        If the command line names a host that is not saved, its entry gets the master and agent flags with
-        which Orchestra is already installed there. `are_added` is set by `fleet add`, for which it is normal
-        that all given hosts are new.
+        The command line gives only a host's address. So for a host that it names and that is not saved, the
+        settings are read from the Orchestra installation on that host, if there is one.
+
+        `are_added` is set by `fleet add`, for which it is normal that all given hosts are new.
         """
         remotes = list(fleet.remotes)
         for each in remotes:
             each.show_step("checking")
         await fleet.inspect()
-        # `remotes` and `self.hosts` are in the same order. `moved` is {new index: old index}. For example, it
-        # is {2: 0} if the node that the inventory names in entry 0 was found at the address of entry 2.
+        # `remotes` and `self.hosts` are in the same order. If entry 0 is saved with the node name "a", but
+        # "a" now answers at the address of entry 2, then `moved` is {2: 0}.
         moved = find_moved_hosts(
             [host.name for host in self.hosts], [each.installed.name for each in remotes]
         )
@@ -113,15 +114,15 @@ class SavedFleet:
                 remote.show_note(
                     f"this is {remote.installed.name}, which was at {remotes[moved[index]].display_name}"
                 )
-                # A new entry in an inventory file has its own settings, which replace the saved ones.
+                # Keep the saved settings, unless an inventory file gives settings for the new address.
                 if self._from_arguments or not is_new:
                     remote.host = with_ssh_target(self.hosts[moved[index]], remote.host)
             elif index in moved.values():
                 fleet.remotes.remove(remote)
             elif is_new and self._from_arguments:
                 remote.host = with_installed_settings(remote.host, remote.installed)
-        outdated = {*moved.values()} | moved.keys()
-        self.known = tuple(host for index, host in enumerate(self.known) if index not in outdated)
+        moved_from_or_to = {*moved.values()} | moved.keys()
+        self.known = tuple(host for index, host in enumerate(self.known) if index not in moved_from_or_to)
 
     async def _is_own_cluster(self, remotes: Sequence[RemoteHost]) -> bool:
         """Whether these hosts belong to this fleet's cluster, as far as their masters' CA certificates show.
@@ -131,6 +132,7 @@ class SavedFleet:
         trusted = load_config().contexts.get(self.name, Context()).authorities.decode()
         for remote in remotes:
             if MASTER in remote.installed.roles:
+                # `orchestra cluster authority` prints the cluster's CA certificates as PEM.
                 result = await remote.run_orchestra("cluster", "authority", check=False)
                 if (
                     trusted

@@ -28,17 +28,16 @@ _LINK_REMEDY: Final = "check the firewalls, routes and cables between them"
 
 
 def master_findings(members: Sequence[api.ClusterMember], views: Views) -> Iterator[Finding]:
-    """Yields the faults of the masters. `members` is empty if they store their data in an external etcd."""
+    """Yields the faults of the masters. A cluster on an external etcd has no Raft group, so no `members`."""
     if members and not any(member.leader for member in members):
         remedy = "start more than half of the masters; if they are lost, see docs/masters.md"
         yield Finding("no master leads, so nothing can change", remedy, is_fatal=True)
     for member in members:
         name = member.name or member.id
         remedy = f"start it, or run `orchestra member remove {name}` if it is permanently gone"
-        # `active` is whether the leader has heard from the member lately. Only the leader sets it, so it is
-        # unset if a follower supplied `members`. There is one exception: if `orchestra doctor` cannot reach
-        # the leader, it calls every member itself, and sets `active` to False for those that do not answer,
-        # including the leader.
+        # `active` is False if the member has not answered the leader lately. It is also False for any member,
+        # even the leader, that `orchestra doctor` has called directly without getting an answer. If it is
+        # unset, nothing is known: that is the case when `members` comes from a follower.
         is_silent = member.HasField("active") and not member.active
         # Prefer a master's report about itself, since it knows the state of its disk best.
         self_report = next(
@@ -91,8 +90,8 @@ def link_findings(views: Views) -> Iterator[Finding]:
 def detour_findings(detours: Sequence[api.Detour], members: Sequence[api.ClusterMember]) -> Iterator[Finding]:
     """Yields a finding for each running master that some nodes cannot reach.
 
-    A `Detour` lists the masters that one node cannot reach, and names the master that relays the node's
-    connection to the leader, if any does.
+    A `Detour` is about one node: `unreached` has the masters that the node cannot connect to. If the leader
+    is among them, `relay` is another master that forwards the node's messages to the leader.
     """
     # Both are keyed by the API address of the unreachable master.
     nodes: defaultdict[str, list[str]] = defaultdict(list)
@@ -104,6 +103,7 @@ def detour_findings(detours: Sequence[api.Detour], members: Sequence[api.Cluster
     by_address = {member.api_address: member for member in members}
     for address, names in nodes.items():
         member = by_address.get(address, api.ClusterMember())
+        # A master that is not known to be running is skipped, since the network may not be at fault.
         if members and not (member.active or member.leader):
             continue
         subject = f"nodes {abbreviate_names(sorted(names))} do" if len(names) > 1 else f"node {names[0]} does"

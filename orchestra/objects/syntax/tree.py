@@ -13,7 +13,7 @@ from orchestra.base.records import dataclass
 DEPTH_MAX = 64
 # The limit for one document. It suffices for a list of a few thousand pods.
 DOCUMENT_VALUES_MAX = 250_000
-# The limits for what the expansion of YAML aliases may add, over all documents of a text.
+# The limits for what the expansion of YAML aliases may add, in total over all documents of one input.
 EXPANDED_VALUES_MAX = 100_000
 EXPANDED_BYTES_MAX = 16 * 1024 * 1024
 # The maximum number of duplicate keys that are reported for one document.
@@ -115,7 +115,7 @@ def unreadable_document(problem: Unreadable) -> Document:
 
 @dataclass(slots=True)
 class Budget:
-    """The remaining limits while a text is parsed: values in the current document, and alias expansion."""
+    """How many more values the current document may have, and how much more aliases may expand to."""
 
     values: int = DOCUMENT_VALUES_MAX
     expanded_values: int = EXPANDED_VALUES_MAX
@@ -215,6 +215,7 @@ class TreeBuilder:
         self._budget.take(line)
         node = TreeNode(line, {} if mapping else [])
         if anchor:
+            # Until `end`, an alias to this name is an error, even if an earlier node had the same anchor.
             self._anchors.pop(anchor, None)
         self._open.append(_OpenContainer(node, mapping, anchor))
 
@@ -293,7 +294,7 @@ class TreeBuilder:
 
     @staticmethod
     def _add_size(parent: TreeNode, node: TreeNode) -> None:
-        # A mapping's key counts as a value, hence the extra 1. For a list, this overestimates the size.
+        # The extra 1 counts the child's key. List items have no key, but are counted alike for simplicity.
         parent.values += node.values + 1
         parent.text_bytes += node.text_bytes
         parent.height = max(parent.height, node.height + 1)

@@ -1,9 +1,10 @@
 """Keeps the members of NetworkPolicy address groups current, and sends their changes to the nodes.
 
 A *group* is the set of IP addresses that the selectors in one `from` or `to` entry of a rule match. The
-addresses belong to *endpoints*: pods, and each node's ingress proxy and DNS server. A node *has* a group
-while it enforces a policy that refers to the group. The only caller, `node_needs.py`, decides which nodes
-have which groups. Both modules run in the control plane, not on the nodes.
+addresses belong to *endpoints*. These are pods, and also each node's ingress proxy and DNS server, which in
+Orchestra are not pods but can be selected as if they were. A node *has* a group while it enforces a policy
+that refers to the group. This module runs in the control plane. Its caller, `node_needs.py`, calls `acquire`
+and `release` to say which nodes have which groups.
 
 In a `GroupDefinition`, `scope.pods` is the pod selector, and `scope.namespaces` is a namespace's name or a
 namespace selector. A `LabelIndex` finds the objects that a selector may match, and a `SelectorIndex` finds
@@ -32,11 +33,11 @@ Steps = Iterator[None]
 class PolicyUpdate(NamedTuple):
     """One update for a node's agent: a policy, a whole group, or one member of a group."""
 
-    # Identifies the subject. A later update with the same key supersedes an earlier one.
+    # Identifies the policy, group or member. A later update with the same key supersedes an earlier one.
     key: Hashable
     # A serialized wire.Piece, which is the protobuf message for one such update.
     piece: bytes
-    # Whether the subject is removed, and not added or replaced.
+    # True for a removal; False for an addition or a replacement.
     removed: bool = False
 
 
@@ -52,7 +53,8 @@ class _Group:
     definition: GroupDefinition
     # The namespaces that the group currently selects, or just ALL_NAMESPACES.
     namespaces: dict[str, None] = field(default_factory=dict)
-    # Each member is a serialized wire.Group with only that member, so concatenating them merges them.
+    # Each member is a serialized wire.Group with only that member. Protobuf parses the concatenation of such
+    # messages as one wire.Group with all the members.
     members: dict[bytes, None] = field(default_factory=dict)
     # The nodes that have the group, each with the number of its policies that refer to the group.
     nodes: dict[str, int] = field(default_factory=dict)
@@ -69,25 +71,26 @@ class _Group:
 
     def members_at(self, address: str, endpoint: TrafficEndpoint) -> list[bytes]:
         """Returns the serialized members for one address of an endpoint that the group selects."""
-        # For an egress rule with named ports, `names` has them as (protocol, port name). Each member is then
-        # an address with the number that the endpoint gives to one of these ports. If `spans` is not empty,
-        # the address must also lie in the rule's ipBlocks, which it has as sorted (first, last) integers.
-        names = self.definition.names
-        spans = self.definition.spans
-        if not names:
+        # An egress rule's named ports, as (protocol, port name). If there are any, each member is an address
+        # together with the number that the endpoint gives to one of these ports.
+        named_ports = self.definition.names
+        if not named_ports:
             # Encoded by hand for speed: the tag and length of Group.members, and then of Member.address.
             return [b"\x12%c\x0a%c%b" % (len(address) + 2, len(address), address.encode())]
-        if spans:
+        # A rule that combines named ports with ipBlocks needs a group too, since only the pods inside the
+        # blocks define the port numbers. The blocks are sorted pairs of integers: (first, last address).
+        ip_blocks = self.definition.spans
+        if ip_blocks:
             number = address_number(address)
-            index = bisect_right(spans, (number, inf))
-            if not index or spans[index - 1][1] < number:
+            index = bisect_right(ip_blocks, (number, inf))
+            if not index or ip_blocks[index - 1][1] < number:
                 return []
         return [
             wire.Group(
                 members=[wire.Member(address=address, protocol=name[0], port=port)]
             ).SerializeToString()
             for name, port in endpoint.ports.items()
-            if name in names
+            if name in named_ports
         ]
 
 
@@ -104,8 +107,8 @@ class GroupTracker:
         self._claimants: dict[str, dict[Hashable, TrafficEndpoint]] = {}
         # The labels of each namespace.
         self._namespaces: dict[str, Mapping[str, str]] = {}
-        # The indexes file each entry under a namespace. Namespace objects are cluster-scoped, so this index
-        # and `_by_namespace_selector` file all their entries under ALL_NAMESPACES.
+        # The methods of an index take the namespace of an entry. A Namespace object is itself in no
+        # namespace, so this index and `_by_namespace_selector` are always passed ALL_NAMESPACES.
         self._namespaces_by_labels = LabelIndex[str]()
         self._groups: dict[str, _Group] = {}
         # Each group is in this index once for each of its `namespaces`.
@@ -256,6 +259,7 @@ class GroupTracker:
         else:
             group.members[member] = None
         if group.nodes:
+            # `Piece.members` adds or removes only the listed members, whereas `Piece.group` replaces all.
             piece = wire.Piece(members=wire.Group(id=group.id))
             piece.members.MergeFromString(member)
             self._send(group.nodes, PolicyUpdate((group.id, member), piece.SerializeToString(), removed))

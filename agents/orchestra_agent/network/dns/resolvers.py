@@ -73,7 +73,7 @@ class Resolvers:
     def _parse_nameserver(self, host: str) -> Resolver | None:
         """Returns the socket address of a name server, or None if it is invalid or is this server."""
         try:
-            # The host is passed as bytes, because a string would load the IDNA codec.
+            # Given a str, getaddrinfo would import Python's "idna" codec, which an IP address does not need.
             found = socket.getaddrinfo(
                 host.encode(), self._settings.resolver_port, flags=socket.AI_NUMERICHOST
             )
@@ -81,8 +81,8 @@ class Resolvers:
             log.warning("ignoring a nameserver that is no IP address", file=self._path, nameserver=host)
             return None
         family, *_, address = found[0]
-        # This server listens on another port than 53. But queries to port 53 of its address would still reach
-        # it, because nftables redirects them. So only the address is compared.
+        # A nameserver at this server's own IP address is this server, whichever port it is bound to:
+        # nftables redirects port 53 of that address to it.
         return None if address[0] == self._own_address else Resolver(family, address)
 
     async def ask(self, question: DnsQuestion) -> ResolverReply | None:

@@ -1,11 +1,12 @@
 """Chooses the endpoints to which a node sends a Service's new connections, as kube-proxy does.
 
-`endpoints_of` serves the nftables rules, the proxy for Ingresses, and the userspace proxy. The userspace
-proxy runs inside the node daemon, and forwards connections where nftables cannot. `routes_of` computes its
-configuration.
+The node's nftables rules, its Ingress proxy and its userspace proxy all get their endpoints from
+`endpoints_of`. The userspace proxy runs inside the node daemon, and forwards connections where nftables
+cannot. `routes_of` computes its configuration.
 
-A Service scales to zero if its workload is stopped when idle; the imported `service_may_sleep` tests for
-that. While it has no ready endpoint it is asleep, and the nodes hold new connections until a pod has started.
+Orchestra can scale an idle workload to zero. `service_may_sleep` reads an annotation that marks the
+EndpointSlices of such a workload's Service. While that Service has no ready endpoint it is "asleep": the
+nodes accept new connections, and keep them waiting until a pod has started.
 
 Source: Kubernetes, "Virtual IPs and Service Proxies".
 """
@@ -54,8 +55,8 @@ class ProxyRoute:
     addresses: frozenset[Address]
     # How long a client stays with its endpoint; 0 without session affinity.
     affinity_seconds: int = 0
-    # False while the proxy leaves the port free, so that a hostNetwork pod can bind it. The route is kept for
-    # connections that the proxy has already accepted, and that wait for the Service to scale up from zero.
+    # False if the proxy has stopped listening, because a hostNetwork pod needs the same port number. Clients
+    # that connected earlier, and are waiting for a pod to start, are still forwarded to `addresses`.
     listens: bool = True
 
 
@@ -96,13 +97,14 @@ def routes_of(
         ports = node_ports(service)
     routes = []
     for proxy_port, port in ports:
-        # Where cluster IPs do not work, as on a node without a pod network, the proxy serves each Service at
-        # a loopback address instead. A port with such a `host` is internal, and any other is a node port.
-        policy = spec.internalTrafficPolicy if proxy_port.host else spec.externalTrafficPolicy
+        # Without a pod network, clients cannot use cluster IPs. The proxy then gives each Service an address
+        # in 127.0.0.0/8 as a substitute, and `host` is that address. For a node port, `host` is empty.
+        replaces_cluster_ip = bool(proxy_port.host)
+        policy = spec.internalTrafficPolicy if replaces_cluster_ip else spec.externalTrafficPolicy
         is_local = policy == "Local"
         addresses = endpoints_of(port, slices, node, zone=zone, local_only=is_local, offline=offline)
         if is_local and not addresses and service_may_sleep(slices):
-            # After scaling from zero, the pod may run on another node than the one that holds the connection.
+            # A client may be waiting on this node for a pod that then starts on another, so ignore "Local".
             addresses = endpoints_of(port, slices, node, zone=zone, offline=offline)
         routes.append(ProxyRoute(proxy_port, key, addresses, affinity_seconds(service)))
     return routes

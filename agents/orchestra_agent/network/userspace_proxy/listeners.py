@@ -1,7 +1,7 @@
-"""Opens and closes the listening sockets of the agent's userspace proxy, and retries ports that are in use.
+"""Opens and closes the listening sockets of the node agent's userspace proxy, and retries ports in use.
 
-`proxy.py` uses it for Services, and `load_balancer/service_health.py` for health check node ports. A *place*
-(`ProxyPort`) is a (port, protocol, host) to listen at; an empty host stands for the node's address.
+`proxy.py` uses it for Services, and `load_balancer/service_health.py` for health check node ports. A
+`ProxyPort` is a (port, protocol, host) to listen at; an empty host stands for the node's address.
 """
 
 import asyncio
@@ -28,8 +28,8 @@ class NodePortListeners:
     """The listening sockets of the proxy.
 
     `address` is the node's address. `accept` creates the protocol for a TCP connection, and `receive` creates
-    the object that serves the socket of a UDP port. `on_port` is called with the reason when a port cannot be
-    bound (again every REPORT_AGAIN_S seconds), and with "" once it has been bound after all.
+    the object that serves the socket of a UDP port. `on_port(port, error)` is called when binding a port
+    fails, at most once in REPORT_AGAIN_S seconds. When a retry succeeds, it is called with the error "".
     """
 
     def __init__(
@@ -44,15 +44,15 @@ class NodePortListeners:
         self._accept = accept
         self._receive = receive
         self._on_port = on_port
-        # Provides the TCP sockets. The default, `OwnSockets`, opens them in this process. The node agent sets
-        # a provider that keeps them open across its own restarts.
+        # Provides the TCP sockets. The default, `OwnSockets`, opens them in this process. The node agent
+        # instead gets them from a separate process, so that they stay open while the agent restarts.
         self.sockets: SocketProvider = OwnSockets()
         self._wanted: set[ProxyPort] = set()
-        # The open ports. After an update, a wanted place is missing only if binding it has failed.
+        # The open ports. After an update, a wanted port is missing only if binding it has failed.
         self._servers: dict[ProxyPort, asyncio.Server | DatagramPort] = {}
         # The (host, port) pairs that the provider was last told to keep open; None before the first update.
         self._kept: list[tuple[str, int]] | None = None
-        # The places that could not be bound, each with the event loop time at which that was last reported.
+        # The ports that could not be bound, each with the event loop time at which that was last reported.
         self._reported: dict[ProxyPort, float] = {}
         self._backoff = Backoff(200, 10_000, rng=rng)
         self._retry: asyncio.TimerHandle | None = None
@@ -94,7 +94,7 @@ class NodePortListeners:
             (host or self._address, port) for port, protocol, host in self._wanted if protocol == "TCP"
         )
         if tcp_addresses != self._kept:
-            # This also closes the sockets of Services that were deleted while the agent was restarting.
+            # The provider closes every socket that is not in this list, even one from before a restart.
             await self.sockets.close_others(tcp_addresses)
             self._kept = tcp_addresses
         failed = False

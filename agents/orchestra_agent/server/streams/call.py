@@ -1,7 +1,7 @@
-"""Wraps the gRPC call from the agent to a master that carries one stream, such as an exec or a port-forward.
+"""Wraps the bidirectional gRPC call that carries the data of one exec, attach or port-forward session.
 
-`dispatcher.py` creates it. The agent is the node daemon, like the kubelet. The master (the API server) relays
-the messages to and from the client that has requested the stream.
+The node agent, which is like the kubelet, makes this call to a master (an API server) in `dispatcher.py`. The
+master relays the messages to and from the client that has requested the session.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ from orchestra_agent.server.streams.descriptors import AsyncFile
 class StreamCall:
     """Lets several tasks send on one call, one message at a time, and receives the client's messages.
 
-    Cancelling a pending read would cancel the whole gRPC call, so the receiving task runs until `close`.
+    Only `close` cancels the receiving task, because cancelling a `Call.read` ends the call for senders too.
     """
 
     def __init__(self, call: Call) -> None:

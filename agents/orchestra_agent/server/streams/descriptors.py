@@ -4,7 +4,7 @@ import asyncio
 import os
 from collections.abc import Callable
 
-# The size of one read. It is just below malloc's default mmap threshold of 128 KiB, so buffers are reused.
+# The size of one read. From 128 KiB on, malloc may call mmap for each buffer, which is slower.
 PIECE_BYTES = 120 << 10
 
 
@@ -50,7 +50,7 @@ class AsyncFile:
         fd, self.fd = self.fd, -1
         if fd >= 0:
             self._wake()
-            # Unregister now: when the waiting task runs, the number may belong to another file.
+            # Unregister now: by the time the waiting task runs, `fd` may have been reused for another file.
             self._loop.remove_reader(fd)
             self._loop.remove_writer(fd)
             os.close(fd)

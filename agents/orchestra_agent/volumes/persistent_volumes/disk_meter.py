@@ -1,7 +1,8 @@
 """Reports the size and free space of the disks on which this node provisions PersistentVolumes.
 
-A StorageClass may name a folder for its volumes. The master (control plane) sends the list of these folders,
-and the scheduler uses the reports to choose a node with enough space for a claim.
+Orchestra's built-in provisioner stores each volume in a directory on a node. The StorageClass parameter
+`folder` says where to create these directories. The master (control plane) sends the list of folders to
+measure, and the scheduler uses the reports to choose a node with enough space for a claim.
 """
 
 import asyncio

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 def add_openapi(routes: Routes) -> None:
-    """Adds /openapi/v2 and /openapi/v3. Their code and the fields' descriptions load at the first request."""
+    """Adds /openapi/v2 and /openapi/v3. `serving.py` is not imported until the first request for them."""
 
     @cache
     def documents() -> "OpenApi":

@@ -4,8 +4,10 @@ An *agent* is the daemon on each node, like the kubelet and kube-proxy together.
 with the *leader*, the control plane server that runs the controllers and this module. A session's `outbox` is
 its send queue.
 
-A pod is *drained* once no node routes new connections to it, or a deadline has passed. The class `Drains`
-decides that without I/O. This module adds the timers, and sends the Drained messages.
+A pod is *drained* once every connected agent has confirmed that it routes no new connections to the pod, or
+at the latest at a *deadline* shortly after the deletion. The class `Drains` decides that without I/O: its
+methods return the (node, pod uid) of each newly drained pod. This module adds the timers, and sends the
+Drained messages.
 """
 
 import asyncio
@@ -49,8 +51,8 @@ class DrainNotifier:
     def start_leading(self) -> None:
         """Makes drains wait for the agents of a large cluster, which need time to find a new leader."""
         if delay_ms := self._delay_ms():
-            # A pod is drained once the agents of all open sessions have confirmed that they no longer route
-            # to it. This placeholder never confirms, so it holds up drains until `_arrival_timer` closes it.
+            # Register a fake agent, which never confirms anything. Drains wait for it as for a real one,
+            # until `_arrival_timer` removes it.
             self.drains.session_opened(_UNCONNECTED_AGENTS)
             self._arrival_timer = asyncio.get_running_loop().call_later(
                 delay_ms / 1000, lambda: self.notify(self.drains.session_closed(_UNCONNECTED_AGENTS))
@@ -83,8 +85,8 @@ class DrainNotifier:
 
         until_deadline: do not end the drain before its deadline. This is for a pod that was terminating
             before this server became the leader: agents that have not connected yet may still route to it.
-        awaits_slice: also wait for an EndpointSlice that lists the pod as terminating, because an earlier
-            update that lists it as ready may still arrive.
+        awaits_slice: also wait for an EndpointSlice that lists the pod as terminating. This is for a ready
+            pod that is in no slice yet, since a lagging EndpointSlice controller may still add it as ready.
         """
         now_ns = self._clock.monotonic_ns()
         delay_ns = self._delay_ms() * NS_PER_MS

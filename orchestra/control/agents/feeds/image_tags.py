@@ -26,13 +26,15 @@ class TagFeed:
         # This yields the record of every existing tag, and then each change.
         async for key, record in image_records.follow(self._store, image_records.TAGS):
             if record is None:
-                # A deleted tag is not announced, so the message for the agents is b"". Nodes keep the image
-                # that they have under this name.
-                self._rounds.remove(key, b"")
+                # The tag was deleted. The empty update tells the agents nothing, so nodes keep the image
+                # that they have cached under this tag.
+                self._rounds.remove(key, update=b"")
                 continue
             tag = agent.ImageTag(name=f"{record.repository}:{record.name}", digest=record.digest)
             order = agent.Order(object=agent.OrderedObject(image_tag=tag))
-            # An agent that reconnects gets only the objects that are newer than the last revision it has
-            # seen. Tags have no resourceVersion, so they use the huge revision ALWAYS_NEW and are all resent.
-            # ALL_PODS makes pods that are sent later, in any namespace, arrive only after this change.
-            self._rounds.put(key, agent.Orders(orders=[order]).SerializeToString(), ALWAYS_NEW, ALL_PODS)
+            update = agent.Orders(orders=[order]).SerializeToString()
+            # An agent that reconnects is sent only the objects with a higher revision than it has seen.
+            # ALWAYS_NEW is higher than any real revision, so that agent is sent all tags again.
+            # `precedes=ALL_PODS` keeps pods from overtaking this update while it waits for the next batch.
+            # Otherwise a pod that is created right after a push could start with the old image.
+            self._rounds.put(key, update, revision=ALWAYS_NEW, precedes=ALL_PODS)

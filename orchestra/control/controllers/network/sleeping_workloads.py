@@ -4,7 +4,7 @@ With Orchestra's scale to zero (docs/scale-to-zero.md), an annotated workload *s
 replicas, once its Services have been idle for a while. The nodes then hold each new connection, and the
 workload *wakes*: it gets its replicas back. Just before it sleeps, its endpoints are *withdrawn*: they are
 marked as not ready while the pods still run, so that no connection reaches a pod that is about to stop.
-A sleeping workload's `waking_replicas` are the replicas that it gets back. They are 0 while it is awake.
+`waking_replicas(workload)` returns the replica count to restore on waking, or 0 if the workload is awake.
 
 The scale-to-zero controller (`controllers.scale_to_zero`) decides about each workload. The EndpointSlice
 controller and the APIService availability controller read this index too. A `Key` is a Service's namespace
@@ -47,7 +47,7 @@ class ScaleToZeroEntry:
     workload: ScalableObject
     # The Services that select its pod template, by name. The value is False for a headless Service.
     services: dict[str, bool] = field(default_factory=dict)
-    # Set by `record_use` when a client wants to reach the workload, until the controller has handled that.
+    # Whether `record_use` has recorded a connection or request that the controller has not acted on yet.
     has_pending_use: bool = False
     # Whether its endpoints are withdrawn, because it is about to sleep.
     are_endpoints_withdrawn: bool = False
@@ -72,10 +72,7 @@ def _selects(service: core.Service, labels: Mapping[str, str]) -> bool:
 
 
 class ScaleToZeroIndex:
-    """The workloads that sleep or may sleep. Informer handlers keep it current.
-
-    Its memory is bounded by one entry for each such workload, and one for each of that workload's Services.
-    """
+    """The workloads that sleep or may sleep. Informer handlers keep it current."""
 
     def __init__(self, informers: Informers, queue: WorkQueue[str]) -> None:
         # The work queue of the scale-to-zero controller. Its keys are the uids of workloads.
@@ -117,11 +114,11 @@ class ScaleToZeroIndex:
         return entry.are_endpoints_withdrawn or is_deleting(pod) or bool(waking_replicas(entry.workload))
 
     def event_rate_limit_group(self, obj: ApiObject) -> str:
-        """Returns the key under which Kubernetes Events about `obj` are rate-limited together.
+        """Returns the name of a rate limit that Kubernetes Events about `obj` share with other objects.
 
-        It is "" unless `obj` is an indexed workload or one of its pods. All pods of a workload share one key,
-        because each wake creates new pods, whose Events would pile up. The workload itself has another key,
-        so that its Events and those of its pods do not crowd each other out.
+        Normally each object has its own limit, and the result is "". But each wake creates new pods, and each
+        of them would start with an unused limit. So all pods of an indexed workload share the limit
+        "UID/pods", where UID is the workload's. The workload has a separate one, such as "UID/deployments".
         """
         kind = kind_of(obj)
         metadata = obj.metadata
@@ -150,7 +147,8 @@ class ScaleToZeroIndex:
             self.on_slices_outdated((entry.workload.metadata.namespace, name))
 
     def _workload_changed(self, kind: Kind, old: ScalableObject | None, new: ScalableObject | None) -> None:
-        # A workload that a user has scaled to zero is not indexed, so no connection wakes it.
+        # Zero replicas without `waking_replicas` means that a user, and not the controller, has scaled the
+        # workload down. It is left out of the index, so that no connection wakes it.
         may_sleep = (
             new is not None
             and (waking_replicas(new) or (new.spec.replicas and idle_ns_of(kind, new)))

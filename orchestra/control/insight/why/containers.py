@@ -6,8 +6,8 @@ Event, with its `reason` and its message as `text`. The "application" is the pod
 is the object that the suggested commands change.
 
 An `ObjectName` is an object's kind, namespace and name, and its `ref` is the same as a protobuf message.
-`command` builds the command line `orchestra VERB KIND/NAME WORDS...`. `sentence` capitalizes a message, and
-ends it with a full stop.
+`command("logs", name, "-c", "app")` returns a command line such as `orchestra logs pod/web -c app -n shop`.
+`sentence` capitalizes a message, and ends it with a full stop.
 """
 
 import signal
@@ -48,7 +48,7 @@ def container_steps(pod: core.Pod, application: ObjectName, events: Sequence[pb.
                 if statuses is pod.status.initContainerStatuses:
                     # All later containers wait for this one.
                     return steps
-    # A container that has recovered is mentioned only if no other container is failing now.
+    # A ready container that has crashed earlier has a step too. Drop those if an unready container has one.
     unready = {each.name for each in pod.status.containerStatuses if not each.ready}
     return [step for step in steps if step.container in unready] or steps
 
@@ -81,7 +81,7 @@ def _explain(
     elif state.HasField("running") and not status.ready and (probe or not status.restartCount):
         step.text = f"It runs, and is not ready. {sentence(probe)}".strip()
         step.state = pb.BAD if probe else pb.BUSY
-        # Asks the client to show the end of the container's current log.
+        # `log` asks the client to show a log: that of the container's "current" run, or its "previous" one.
         step.log = "current"
     elif state.HasField("terminated") or status.lastState.HasField("terminated"):
         _explain_end(step, pod, spec, status, ended, application)
@@ -118,6 +118,7 @@ def _explain_end(
         is_looping = status.state.waiting.reason == "CrashLoopBackOff"
         again = ", and waits longer before each new start (CrashLoopBackOff)" if is_looping else ""
         step.text += f" It has been restarted {count_text(status.restartCount, 'time')}{again}."
+    # The run that has ended is the previous one if the container is running again, or waits to.
     step.log = "current" if status.state.HasField("terminated") else "previous"
     words = ["-c", spec.name]
     if step.log == "previous":
@@ -129,7 +130,7 @@ def _explain_end(
 
 def _explain_oom_kill(step: pb.Step, pod: core.Pod, spec: core.Container, application: ObjectName) -> None:
     """Names the memory limits that can have caused the kill: the container's and the pod-level one."""
-    # Both limits are in bytes.
+    # `amounts_of` parses quantities, so both limits are in bytes. `amount_text` formats one, as in "512Mi".
     limit = amounts_of(spec.resources.limits).get("memory", 0)
     pod_limit = amounts_of(pod.spec.resources.limits).get("memory", 0)
     causes = []

@@ -5,12 +5,13 @@ it to the authorizer's `decide` callback. An authorizer's `service_account` is t
 account to authorize, or None for the user who made the request.
 
 Classes such as `PathCheck` are the values in such a chain, and constants such as PATH_CHECK are their CEL
-types. `method` declares a CEL method by its name, parameter types (the receiver first), result type and
-implementation, and optionally a function that computes its CEL cost, as Kubernetes counts it.
+types. `CheckBuilder` is the base class of the values that hold an incomplete AccessCheck. `method` declares a
+CEL method by its name, parameter types (the receiver first), result type and implementation, and optionally a
+function that computes its CEL cost, as Kubernetes counts it.
 
-An implementation's first argument is an `EvalRun`, the state of the current evaluation. An evaluation has two
-budgets: one for CEL cost, and one for "work", which `charge_work` spends. Orchestra adds the second to limit
-operations that take time or memory although Kubernetes gives them little or no cost.
+An implementation's first argument, an `EvalRun`, is the state of the current evaluation. Its `charge_work`
+deducts from a budget of "work", and aborts the evaluation when that runs out. Work is Orchestra's estimate of
+CPU time and memory. It is counted separately from CEL cost, which underestimates some operations.
 """
 
 from dataclasses import replace
@@ -70,7 +71,7 @@ def _field_setter(field: str) -> Function:
     """Returns the implementation of a method that sets this field of the AccessCheck."""
 
     def set_field(run: EvalRun, builder: CheckBuilder, text: str) -> ResourceCheck:
-        # A setter is charged the same fixed work as parsing a short text, such as a URL.
+        # PARSING_WORK is a small constant. Nothing is parsed here: it pays for copying the AccessCheck.
         run.charge_work(PARSING_WORK)
         change: dict[str, Any] = {field: _require_not_blank(field, text) if field == "resource" else text}
         return ResourceCheck(builder.decide, replace(builder.access_check, **change))

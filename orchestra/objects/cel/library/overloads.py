@@ -15,8 +15,8 @@ from orchestra.base.records import dataclass
 from orchestra.objects.cel.budget import EvalLimitReached, EvalRun
 from orchestra.objects.cel.types import CelType
 
-# An implementation. It takes the EvalRun and the CEL arguments, and may raise EvalError. Before it uses much
-# time or memory, it must deduct that from the work budget, for example with `run.charge_work`.
+# An implementation. It takes the EvalRun and the CEL arguments, and may raise EvalError. Before a step that
+# is slow or allocates much, it must call `run.charge_work(units)`, which raises if the work budget runs out.
 Function = Callable[..., Any]
 # Takes the CEL arguments, and returns the cost of the call.
 Cost = Callable[..., int]
@@ -39,13 +39,13 @@ class Overload:
     cost: Cost | None
 
     def accepts(self, kinds: Sequence[str]) -> bool:
-        """Whether it accepts arguments with these run-time type names.
+        """Whether it accepts arguments whose run-time types have the names `kinds`, such as "int" or "list".
 
         The elements of lists and maps are not considered: the implementation must check those.
         """
         pairs = zip(self.params, kinds, strict=True)
-        # A type variable (of the kind "parameter") and `dyn` accept every value. `value_kind` is the run-time
-        # type name of a type's values.
+        # A type variable, such as A, has the `kind` "parameter". Like `dyn`, it accepts every value. For any
+        # other type, `value_kind` is the name that `kinds` would have for a value of that type.
         return all(param.kind in ("parameter", "dyn") or param.value_kind == kind for param, kind in pairs)
 
     def with_cost(self) -> Function:

@@ -2,11 +2,13 @@
 
 `spec.py` calls it for each pod spec. PersistentVolumes and ResourceSlices use `validate_node_selector`.
 
-`errors.lenient` is for rules that Orchestra 0.4.0 did not enforce. Breaking one fails a write through
-Kubernetes' REST API, but only causes a warning in Orchestra's own gRPC API, so that existing manifests keep
-working there. `errors.with_kubernetes_path(ours, theirs)` is for an error that Kubernetes reports at another
-field path than we do: REST clients get `theirs`. Each function in `names` checks one syntax, and
-`errors.check` applies such a function to a value and records its error.
+`errors` collects the violations. `errors.check(path, value, function)` records one if the function, a syntax
+check from `names`, rejects the value. Two variants of `errors` have the same methods:
+
+- `errors.lenient` records violations that the old release Orchestra 0.4.0 accepted. The Kubernetes REST API
+  rejects them. Orchestra's own gRPC API only warns, so that manifests written for 0.4.0 keep working.
+- `errors.with_kubernetes_path(path, kubernetes_path)` shows REST clients `kubernetes_path` in place of
+  `path`. It is used where Kubernetes' message names a field that does not exist in the manifest.
 """
 
 from collections import Counter
@@ -119,8 +121,8 @@ def _validate_label_keys(
 ) -> None:
     """Checks `field`, which is matchLabelKeys or mismatchLabelKeys.
 
-    The user must not put a key of matchLabelKeys into the selector too. But when a pod is created, the server
-    adds a requirement for each such key to the selector. So only a second occurrence there is an error.
+    A key of matchLabelKeys must not be in the user's labelSelector too. But the server itself adds each such
+    key to the selector when it creates a pod. So a key is an error only if the selector has it twice.
     """
     keys = getattr(term, field)
     selector = term.labelSelector

@@ -2,7 +2,7 @@
 
 `authorize` implements the CEL variable `authorizer` of policies and of webhooks' match conditions.
 `ReadableParameters` checks that the author of a policy or a binding may read the parameters that it refers
-to. Both ask the `Gate`, which is the master's access control.
+to. Both ask the `Gate`, the API server's component that authenticates and authorizes requests.
 """
 
 from typing import TYPE_CHECKING, Any
@@ -44,8 +44,8 @@ async def authorize(gate: Gate, author: Author, check: "AccessCheck") -> "Access
         check.subresource,
         path=check.path,
     )
-    # Orchestra's controllers write under the user names of Kubernetes' controllers, but have no RBAC roles.
-    # So a check for such a user first consults a built-in table of the roles that it has in Kubernetes.
+    # Orchestra's controllers use the user names of Kubernetes' controllers, but have no RBAC bindings here.
+    # `allows_controller` answers for these users from a hard-coded table of Kubernetes' controller roles.
     if allows_controller(user, attributes):
         return AccessDecision(True, "allowed by the role of this controller in Kubernetes")
     try:
@@ -77,7 +77,6 @@ class ReadableParameters(Plugin[Any]):
         is_same = request.old is not None and all(
             getattr(spec, each) == getattr(request.old.spec, each) for each in relevant_fields
         )
-        # A superuser may do everything. For other users, `may` asks the authorizer.
         if is_same or not spec.HasField(field) or caller.user.is_superuser:
             return
         attributes, missing_text = (
@@ -105,11 +104,13 @@ class ReadableParameters(Plugin[Any]):
     ) -> tuple[Attributes, str]:
         """Returns the permission that a binding's author needs, and the message for its absence."""
         reference = spec.paramRef
-        # The authorizer keeps an informer cache for each kind that it is asked for.
+        # `cache` returns the informer for a kind. `catch_up` waits until the authorizer's informers have
+        # reached the store's current revision, so that a policy that was just created is found.
         policies = self._gate.authorizer.cache(VALIDATING_ADMISSION_POLICY)
-        # Waits until those caches have every write so far.
         await self._gate.catch_up()
-        group, resource = _parameter_resource(self._gate.authorizer.kinds, policies.get("", spec.policyName))
+        # Policies are cluster-scoped, hence the empty namespace.
+        policy = policies.get("", spec.policyName)
+        group, resource = _parameter_resource(self._gate.authorizer.kinds, policy)
         verb = "get" if reference.name else "list"
         missing_text = f'does not have "{verb}" permission on the object referenced by paramRef'
         if resource == "*":

@@ -1,7 +1,7 @@
-"""Bundles everything that an ObjectStore needs for custom objects, so that one lazy import loads it all.
+"""Bundles everything that an ObjectStore, the API server's storage layer, needs for custom objects.
 
-An ObjectStore is the API server's storage layer for API objects. Custom objects are those whose kind a
-CustomResourceDefinition defines.
+Custom objects are those whose kind a CustomResourceDefinition defines. The ObjectStore imports this module
+only when it first needs it.
 """
 
 from collections.abc import Callable

@@ -38,7 +38,7 @@ class JobPlan:
 
     # The new status, which does not count the pods of `create` yet.
     status: batch.JobStatus
-    # The consecutive failures, which the controller passes to the next `plan`.
+    # The back-off state, from the pod failures since the last success. It is passed to the next `plan`.
     streak: FailureStreak
     create: list[core.Pod] = field(default_factory=list)
     # The pods to delete that count neither as succeeded nor as failed.
@@ -60,14 +60,15 @@ def plan(job: batch.Job, pods: Sequence[core.Pod], streak: FailureStreak, now: i
     active = [pod for pod in pods if is_active(pod)]
     terminating = [pod for pod in pods if is_deleting(pod) and not has_ended(pod)]
     # `new_endings` are the pods that have ended, and that the status does not list yet.
-    step = JobPlan(copy_of(job.status), streak.after(tally.new_endings, now))
+    updated_streak = streak.after(tally.new_endings, now)
+    step = JobPlan(copy_of(job.status), updated_streak)
     status = step.status
     _suspend_or_start(job, status, now)
     deadline = _deadline(job, status)
     # The outcome is the Job's success or failure, or None while that is undecided.
     outcome = decide_outcome(job, tally, active, is_past_deadline=deadline is not None and now >= deadline)
-    # This updates the counts in `status`, and returns the pods that need their finalizer no longer.
-    # `may_retry` says that an index whose pod has failed may get another pod.
+    # This updates the counts in `status`, and returns the pods whose finalizer can be removed. While
+    # `may_retry` is true, it leaves out the failed pods that are in `tally.awaiting_retry`.
     step.untrack = job_counts.write_tally(job, tally, status, may_retry=outcome is None)
     if outcome is None:
         if deadline is not None:
@@ -96,6 +97,7 @@ def _set_condition(
 
 
 def _suspend_or_start(job: batch.Job, status: batch.JobStatus, now: int) -> None:
+    # With either of these conditions, the Job's outcome is already decided.
     if jobs.true_condition(status, jobs.FAILURE_TARGET, jobs.SUCCESS_CRITERIA_MET):
         return
     if job.spec.suspend:
@@ -180,8 +182,8 @@ def _surplus(job: batch.Job, tally: JobTally, active: Sequence[core.Pod], wanted
     """
     indexed = jobs.is_indexed(job.spec)
     if len(active) > wanted or (indexed and len({index_of(job, pod) for pod in active}) < len(active)):
-        # The pods that are most worth keeping come first. With `neighbours=0`, the order ignores how many of
-        # the Job's pods share a node.
+        # The pods that are most worth keeping come first. `neighbours` is the number of sibling pods on the
+        # pod's node. Passing 0 for every pod turns that criterion off.
         active = sorted(active, key=lambda pod: deletion_rank(pod, neighbours=0), reverse=True)
     if not indexed:
         return list(active[wanted:])
@@ -207,8 +209,9 @@ def _fill_indexes(
 ) -> None:
     """Adds pods for the unfinished indexes that have no pod, up to `free_slots`.
 
-    An index that is still in its back-off gets no pod, but uses up a slot too. With backoffLimitPerIndex, its
-    last failed pod keeps its finalizer until it is replaced, so failed pods could otherwise pile up.
+    With backoffLimitPerIndex, an index waits for its own back-off after a failure, and its failed pod keeps
+    the finalizer meanwhile. A waiting index counts against `free_slots` as if it had got a pod. Otherwise
+    further indexes would start and fail in its place, and ever more failed pods would have to be kept.
     """
     # `missing` yields the indexes below `completions` that are not in the set.
     for index in (tally.completed_indexes | tally.failed_indexes).missing(job.spec.completions):

@@ -1,10 +1,10 @@
 """Evaluates the ValidatingAdmissionPolicies that match a request, and applies their bindings' actions.
 
-`reviewer.py` creates a `PolicyReview` for each request. A "form" (a `Resource`) is a kind in one API version,
-such as HorizontalPodAutoscaler in autoscaling/v1. `form.stored` is the kind as it is kept in storage.
-`Attributes` describes the request, as in Kubernetes' admission. Its `kinds` are the kinds that the server
-knows, and its `annotate` adds an annotation to the request's audit event. A `BoundPolicy` is a policy with
-its bindings, and it `ignores_errors` if its failurePolicy is Ignore.
+`reviewer.py` creates a `PolicyReview` for each request. Variables named `form` hold a `Resource`: a kind in
+one API version, such as HorizontalPodAutoscaler in autoscaling/v1. `form.stored` is the same kind in its
+storage version. `Attributes` describes the request, as in Kubernetes' admission. Its `kinds` are the kinds
+that the server knows, and its `annotate` adds an annotation to the request's audit event. A `BoundPolicy` is
+a policy with its bindings, and it `ignores_errors` if its failurePolicy is Ignore.
 
 Source: k8s.io/apiserver/pkg/admission/plugin/policy.
 """
@@ -37,10 +37,7 @@ _ERRORS: Final[Mapping[str, type[ApiError]]] = {"Forbidden": Forbidden, "Request
 _FAILURES_KEY: Final = "validation.policy.admission.k8s.io/validation_failure"
 # A write reports no more failures than this as warnings, and as many to the audit log.
 _REPORTED_MAX: Final = 64
-# A parameter object is normally read from a cache, with `Attributes.lookup`. The cache may be stale, so each
-# lookup adds an entry to `lookup_request.preconditions`: the request under review commits only if that object
-# is unchanged. A transaction's size is limited, so beyond this many entries, `_parameter_by_name` reads from
-# the store instead, which adds none.
+# Once a write has this many preconditions, `_parameter_by_name` adds no more.
 _PRECONDITIONS_MAX: Final = 32
 
 
@@ -65,12 +62,15 @@ class PolicyReview:
         self._audited: list[Json] = []
 
     async def apply(self, policy: BoundPolicy, form: Resource) -> None:
-        """Evaluates a policy whose rules match the request as the API version `form`. Raises: ApiError."""
+        """Evaluates a policy that matches the request. Raises: ApiError.
+
+        The policy's expressions see the request's objects converted to the API version of `form`.
+        """
         attributes = self._attributes
         param_kind = policy.spec.paramKind
         if param_kind.kind and attributes.kinds.named(param_kind.apiVersion, param_kind.kind) is None:
-            # An API server that has just started may not know the kind yet. `defined` tracks the custom
-            # kinds, so wait until it has seen all CustomResourceDefinitions.
+            # An API server that has just started may not know the kind yet. Wait until it has loaded all
+            # existing CustomResourceDefinitions.
             await self._objects.defined.catch_up()
         params_form = attributes.kinds.named(param_kind.apiVersion, param_kind.kind)
         if policy.spec.HasField("paramKind") and params_form is None:
@@ -82,7 +82,7 @@ class PolicyReview:
             return
         # For each key of the policy's auditAnnotations, the ordered set of its values.
         annotations: defaultdict[str, dict[str, None]] = defaultdict(dict)
-        # This function runs the policy's expressions, and returns the failures and the audit annotations.
+        # `_expressions.run` calls this with an Evaluation, to get the failures and the audit annotations.
         evaluate = partial(Evaluation.verdict, spec=policy.spec)
         for binding in policy.bindings:
             # Both the rules and the label selectors of the binding's matchResources have to match.
@@ -138,7 +138,14 @@ class PolicyReview:
         return found if form.stored.is_built_in else await self._objects.converted(found, form)
 
     async def _parameter_by_name(self, kind: Kind, namespace: str, name: str) -> list[ApiObject]:
-        if len(self._attributes.lookup_request.preconditions) < _PRECONDITIONS_MAX:
+        """Returns a list with the named parameter object, or an empty list if it does not exist.
+
+        `Attributes.lookup` reads from a cache, which may be stale. So it adds a precondition to the write
+        under review: the write commits only if the object is unchanged. A transaction can hold only so many
+        preconditions. Once there are too many, the object is read directly from the store, which adds none.
+        """
+        reviewed_write = self._attributes.lookup_request
+        if len(reviewed_write.preconditions) < _PRECONDITIONS_MAX:
             found = await self._attributes.lookup(kind, name, namespace)
             return [] if found is None else [found]
         try:
