@@ -1,6 +1,6 @@
 """Parses a host name and a path as users type them or paste them from a browser.
 
-`orchestra expose --host` uses them for a "route", which sends the matching HTTP requests to a Service.
+`orchestra expose --host` uses them to choose which HTTP requests are routed to a Service.
 """
 
 import re
@@ -43,7 +43,8 @@ def host_and_path(text: str) -> tuple[str, str]:
     host = host.lower().removesuffix(".")
     if host.rpartition(".")[2].isdecimal() or host.count(":") > 1:
         raise invalid_host("give a name such as web.example.org, not an address")
-    # `dns_subdomain` returns a description of the problem if the name is invalid.
+    # `dns_subdomain` returns a description of the problem if the name is invalid. It accepts no wildcard, so
+    # a letter stands in for the "*".
     if names.dns_subdomain(wildcard.replace("*", "a") + host) or max(map(len, host.split("."))) > _LABEL_MAX:
         raise invalid_host(
             "a name such as web.example.org has up to 253 letters, digits, hyphens and dots, and up to 63 "

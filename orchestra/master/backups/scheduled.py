@@ -56,8 +56,7 @@ class ScheduledBackups:
     """Takes the scheduled backups of one master. One instance serves all its terms of leadership.
 
     `member` is the master's member of the Raft group. `keys` has the "keyring": the cluster's private and
-    secret keys, which a restore needs besides the backup. A cluster is "secure" if it enforces access
-    control.
+    secret keys, which a restore needs besides the backup.
     """
 
     def __init__(
@@ -82,10 +81,12 @@ class ScheduledBackups:
         `items` supplies the images and the data of volumes. Without it, a backup has only the snapshot.
         """
         self._items = items
-        guards = (await self._member.election.won()).guards
+        term = await self._member.election.won()
+        # Preconditions for transactions, which make a write fail once this master no longer leads.
+        guards = term.guards
         keys = self._keys
-        # In a secure cluster, wait until its keys have been created. Restoring a backup from before that
-        # moment would give a cluster that runs without authentication.
+        # If the cluster requires authentication (`is_secure`), wait until its keyring has been created. An
+        # earlier backup would be restored as a cluster without authentication.
         await keys.wait_until(lambda: keys.has_keyring or not keys.is_secure)
         backoff = Backoff(*_RETRY_BACKOFF_MS)
         try:
@@ -105,10 +106,7 @@ class ScheduledBackups:
             self._progress = None
 
     async def _take_next(self, recorder: Recorder, guards: Sequence[Compare]) -> None:
-        """Waits until a backup is due, takes it, and records it.
-
-        `guards` are conditions for transactions, which make a write fail once this master no longer leads.
-        """
+        """Waits until a backup is due, takes it, and records it."""
         store = self._member.store
         before = self._progress = await load_progress(store, self._member.cluster_id, guards)
         due = await self._wait_until_due(before.taken)
@@ -125,6 +123,7 @@ class ScheduledBackups:
         # `left_out` names the data that the settings exclude, such as "2 volumes (--backup-volumes)".
         without = f"; it is without {outcome.left_out}" if outcome.left_out else ""
         _report(recorder, "Normal", "BackupSaved", f"saved {where}, and restored it on trial{without}")
+        # `warning` is why old backups were not deleted, or "".
         if outcome.warning:
             _report(recorder, "Warning", "BackupsNotPruned", f"older backups stay: {outcome.warning}")
         if version != before.keyring_version:
@@ -162,7 +161,8 @@ class ScheduledBackups:
             # The trial restore reads the keyring from this master's key file, so bring that file up to date.
             await self._keys.save()
             backup = plan.Backup(taken, series, size)
-            # If an interrupted attempt has already stored a backup for the time `due`, the job uses that one.
+            # An interrupted attempt may already have stored a backup for the scheduled time `due`. The job
+            # then tests that backup, and does not store this file.
             # `location` is a local folder or an S3 bucket, and `keep` is the number of backups to keep there.
             return await run_in_child(
                 BackupJob(file, backup, due, settings.location, settings.keep, self._key_file)
@@ -172,23 +172,24 @@ class ScheduledBackups:
             await asyncio.to_thread(shutil.rmtree, self._scratch, ignore_errors=True)
 
     async def _append_items(self, file: Path, store_bytes: int) -> None:
-        """Appends the images and volumes that the settings ask for, as an archive (the annex)."""
+        """Appends an archive of images and volumes to the file, which has a snapshot of `store_bytes`."""
         if self._items is None:
             return
         settings = self._settings
-        annex = AnnexWriter(file)
+        archive = AnnexWriter(file)
 
         def write(part: ItemPart) -> None:
+            # The trial restore needs room for a second copy of the snapshot.
             _check_room(file, len(part.data) + store_bytes)
-            # `problem` is why the item could not be read, or "".
-            annex.write(part.item, part.data, part.problem)
+            # `item` identifies the data's image or volume. `problem` is why it could not be read, or "".
+            archive.write(part.item, part.data, part.problem)
 
         try:
             async with aclosing(self._items.parts(images=settings.images, volumes=settings.volumes)) as parts:
                 async for part in parts:
                     await in_thread(write, part)
         finally:
-            await in_thread(annex.close)
+            await in_thread(archive.close)
 
     def add_metrics(self, metrics: Metrics) -> None:
         """Reports this master's attempts and, while it leads, the cluster's last good backup."""
@@ -234,7 +235,7 @@ def _report(recorder: Recorder, type_: EventType, reason: str, message: str) -> 
         log.info(message)
     else:
         log.warning(message)
-    # An Event needs an object to refer to. This uses a Lease, as the Events about masters do.
+    # An Event needs an involvedObject. This Lease is only a placeholder for that, and is never stored.
     subject = coordination.Lease()
     subject.metadata.name = "backups"
     subject.metadata.namespace = "default"

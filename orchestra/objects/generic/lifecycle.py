@@ -1,19 +1,19 @@
 """Computes the object that a create, an update or a binding stores.
 
-The object store (`orchestra.store.objects`) calls these functions. A create runs `defaults.set_defaults`,
-`prepare_create` and `validation.validate_create`. An update runs `set_defaults`, `prepare_update`, and
-`validate_update` or `validate_status_update`. The rules that are specific to a kind are in its strategy, its
-module in `orchestra.objects.strategies`. No function here changes the object that it is given.
+The storage layer for API objects (`orchestra.store.objects`) calls these functions. A create runs
+`defaults.set_defaults`, `prepare_create` and `validation.validate_create`. An update runs `set_defaults`,
+`prepare_update`, and `validate_update` or `validate_status_update`. The rules that are specific to a kind are
+in its strategy in `orchestra.objects.strategies`. No function here changes the object that it is given.
 
 `DeletePlan`, `plan_delete`, `check_preconditions` and `is_ready_for_removal` serve delete requests. They are
 only re-exported here, from `deletion.py`.
 
 A protobuf field can be unset or hold its zero value, and to Kubernetes both often mean the same. `same`
-compares messages while ignoring that difference. `keep_form` removes the difference, by giving the new object
-the stored object's representation, so that `==` finds only real changes.
+compares messages while ignoring that difference. Wherever two messages differ only in that way,
+`keep_form(new, old)` changes `new` to match `old`, so that `==` finds only real changes.
 
 Large objects are prepared in a worker thread. Each copy or comparison of one holds the GIL for tens of
-milliseconds, so `yield_to_loop_thread` lets the event loop's thread run in between.
+milliseconds, so `yield_to_loop_thread` briefly gives the GIL to the event loop's thread between such steps.
 """
 
 from collections.abc import Callable
@@ -95,7 +95,7 @@ def generate_name(base: str, suffix: str) -> str:
 
 
 def random_suffix(choices: Callable[..., list[str]]) -> str:
-    """Returns the suffix of a generated name. `choices` is the method of that name of a `random.Random`."""
+    """Returns the suffix of a generated name. Pass `rng.choices`, where `rng` is a `random.Random`."""
     return "".join(choices(SUFFIX_ALPHABET, k=GENERATED_SUFFIX_LENGTH))
 
 
@@ -195,8 +195,7 @@ def _part_replaced(kind: Kind, new: Any, old: Any, subresource: str) -> Any:
     """Returns a copy of `old` with the fields of `new` that the subresource writes."""
     updated = copy_of(old)
     part = strategy_of(kind).subresources[subresource]
-    # This copies the subresource's fields from `new` into `updated`.
-    part.copy(updated, new)
+    part.copy(target=updated, source=new)
     keep_form(updated, old)
     if part.changes_generation and updated.spec != old.spec:
         updated.metadata.generation = old.metadata.generation + 1
@@ -221,8 +220,8 @@ def _content_replaced(kind: Kind, new: Any, old: Any, now_ns: int) -> Any:
     strategy = strategy_of(kind)
     strategy.prepare_update(updated, old, now_ns)
     if kind in SCALE_TO_ZERO_KINDS and (ASLEEP in old.metadata.annotations or ASLEEP in metadata.annotations):
-        # ASLEEP is the annotation of a workload that Orchestra has scaled to zero because it was idle. This
-        # ends that state if the update sets the replicas or changes the template.
+        # Orchestra can scale an idle workload to zero, and then gives it the annotation ASLEEP. If the update
+        # sets the replicas, this removes the annotation. If it changes the template, this also scales up.
         from orchestra.objects.workloads.scale_to_zero_updates import update_sleep_state
 
         update_sleep_state(updated, old)

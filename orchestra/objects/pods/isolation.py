@@ -17,7 +17,7 @@ from orchestra.pb import core
 RUNTIME_LABEL = "orchestra.dev/runtime"
 # The value of RUNTIME_LABEL for the runtime that isolates containers in Linux namespaces.
 NAMESPACES = "namespaces"
-# Set on nodes whose agent does not run as root. The value is the agent's user ID, which containers can use.
+# Set on nodes whose agent does not run as root. The value is the agent's user ID, a valid runAsUser there.
 USER_LABEL = "orchestra.dev/user"
 # Set on such a node if the user has subordinate IDs (/etc/subuid). Containers can run as any user ID below
 # the value.
@@ -28,11 +28,12 @@ USER_NAMESPACES_LABEL = "orchestra.dev/user-namespaces"
 USER_NAMESPACE_REQUIREMENT = "a user namespace for hostUsers: false"
 # The pod annotation that gives host devices to all containers, or with the suffix ".NAME" to one container.
 DEVICES_ANNOTATION = "orchestra.dev/devices"
-# In Orchestra, a container may have no image. It then sees the node's file system below a writable overlay.
-# If this pod annotation is `live`, it sees that file system directly and read-only, including later changes.
+# In Orchestra, a container without an image runs a program of the node, and sees the node's file system
+# through a writable overlay. With the value `live`, this pod annotation replaces the overlay by a read-only
+# view, which also shows later changes to the node's files.
 NODE_FILES = "orchestra.dev/node-files"
-# Admission permanently adds this annotation to a pod whose namespace enforces the Pod Security level
-# `baseline` or `restricted`. The value is that level.
+# Admission adds this annotation to a pod whose namespace enforces the Pod Security level `baseline` or
+# `restricted`. The value is that level. An update of the pod cannot remove it.
 CONFINED = "orchestra.dev/pod-security"
 
 
@@ -44,7 +45,8 @@ def is_confined(pod: core.Pod) -> bool:
 def why_own_network(pod: core.Pod) -> str:
     """Returns why the pod needs a network namespace of its own, or "" if it does not.
 
-    A pod without such a reason can also run on a node that has no pod network, where it shares the host's.
+    Some nodes cannot give pods their own IP addresses, and run all pods in the host's network namespace. Only
+    a pod without such a reason can run there.
     """
     if is_confined(pod) and not pod.spec.hostNetwork:
         return "Pod Security"

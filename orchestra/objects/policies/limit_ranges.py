@@ -31,7 +31,7 @@ _AMOUNTS = ("min", "max", "default", "defaultRequest", "maxLimitRequestRatio")
 def count_combinations(obj: "ObjectWithSpec", ranges: Sequence[core.LimitRange]) -> int:
     """Estimates the work of applying the ranges to an object, so that the caller can limit it.
 
-    The estimate is the number of containers times the number of amounts (min, max, ...) in the ranges.
+    It is roughly the number of containers times the number of quantities (each min, max, ...) in the ranges.
     """
     items = (item for each in ranges for item in each.spec.limits)
     amounts = sum(1 + sum(len(getattr(item, field)) for field in _AMOUNTS) for item in items)
@@ -60,6 +60,7 @@ def with_defaults(obj: ObjectT, ranges: Sequence[core.LimitRange]) -> ObjectT:
                     )
     if notes:
         pod.metadata.annotations[_ANNOTATION] = "; ".join(notes)
+        # Run the ordinary API defaulting again, which copies a new limit to a missing request.
         set_pod_defaults(pod)
     return pod
 
@@ -87,14 +88,14 @@ def violations(obj: "ObjectWithSpec", ranges: Sequence[core.LimitRange]) -> list
 
 
 def _subjects(obj: "ObjectWithSpec", type_: str) -> Iterator[tuple[str, Amounts, Amounts]]:
-    """Yields (text for messages, requests, limits) for each container, pod or claim that `type_` covers."""
+    """Yields (message prefix, requests, limits) for each container, pod or claim that `type_` covers."""
     if kind_of(obj) is not POD:
         if type_ == PERSISTENT_VOLUME_CLAIM.kind:
             # A claim has no limits, so its request serves as both.
             yield "", parse_amounts(obj.spec.resources.requests), parse_amounts(obj.spec.resources.requests)
     elif type_ == "Pod":
-        # These are the pod's total requests and total limits, converted from integers to quantities.
-        yield "", from_integers(pod_amounts(obj.spec)), from_integers(pod_limits(obj.spec))
+        # The pod's totals are integers (millicores for CPU), which `from_integers` converts to quantities.
+        yield "", from_integers(pod_amounts(obj.spec, "requests")), from_integers(pod_limits(obj.spec))
     elif type_ == "Container":
         for each in (*obj.spec.initContainers, *obj.spec.containers):
             yield (

@@ -1,4 +1,4 @@
-"""The API strategy for HorizontalPodAutoscaler: its rules for writes, and how it is printed.
+"""Defaults, validates and prints HorizontalPodAutoscalers: the API server's strategy for this kind.
 
 A HorizontalPodAutoscaler scales a workload between two bounds, according to metrics. The base class in
 `strategy.py` documents each attribute and hook of a strategy.
@@ -97,14 +97,14 @@ class AutoscalerStrategy(Strategy[v2.HorizontalPodAutoscaler]):
         ]
 
     def describe(self, out: "Description", obj: v2.HorizontalPodAutoscaler, related: Sequence[Any]) -> None:
-        """Writes the output of `orchestra describe`. It needs no other objects, so `related` is unused."""
+        """Writes the output of `orchestra describe`, which for this kind shows no `related` objects."""
         from orchestra.objects.printers.autoscalers import describe_autoscaler
 
         describe_autoscaler(out, obj)
 
 
 def _set_rule_defaults(rules: v2.HPAScalingRules, **policies: int) -> None:
-    """Defaults the rules of one scaling direction. `policies` has the `value` for each policy type."""
+    """Defaults the rules of one scaling direction. `Pods=4` adds the policy {type: Pods, value: 4}."""
     if not rules.HasField("selectPolicy"):
         rules.selectPolicy = "Max"
     if not rules.policies:
@@ -126,6 +126,7 @@ def _target_text(metric: v2.MetricSpec, status: v2.MetricStatus) -> str:
     else:
         value_field = "averageUtilization" if is_resource else "value"
     current_text = _value_text(current, value_field) or "<unknown>"
+    # kubectl also prints "<auto>" for a target without a value.
     target_text = _value_text(source.target, value_field) or "<auto>"
     text = f"{current_text}/{target_text}"
     if is_resource:
@@ -134,7 +135,7 @@ def _target_text(metric: v2.MetricSpec, status: v2.MetricStatus) -> str:
 
 
 def _value_text(values: Any, field: str) -> str:
-    """Formats a field of a MetricTarget or a MetricValueStatus. Returns "" if the field is unset."""
+    """Formats a percentage or a Quantity of a MetricTarget or a MetricValueStatus. Returns "" if unset."""
     if not values.HasField(field):
         return ""
     return f"{values.averageUtilization}%" if field == "averageUtilization" else getattr(values, field).string

@@ -3,10 +3,8 @@
 A Node is a machine of the cluster. It is registered by its agent, which is Orchestra's counterpart of the
 kubelet. The base class in `strategy.py` documents each attribute and hook of a strategy.
 
-A violation that is added to `errors.lenient` rejects a write through the Kubernetes REST API. A write through
-Orchestra's own gRPC API succeeds with a warning, because Orchestra 0.4.0 accepted such objects.
-`errors.with_kubernetes_path(ours, theirs)` returns a view of `errors` that also records the field path that
-Kubernetes reports, where ours differs.
+A violation in `errors.lenient` is an error in the Kubernetes REST API, but only a warning in Orchestra's own
+gRPC API. Orchestra 0.4.0 did not check these rules, and manifests written for it must keep working.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -24,7 +22,7 @@ from orchestra.objects.validation.addresses import cidr_problem, cidr_warnings, 
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core, meta
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The texts for `orchestra explain` and OpenAPI, by type and field. The key "" describes the type itself.
 DOCS = {
     "Node": {
         "": "A machine of the cluster, registered by its agent.",
@@ -106,7 +104,10 @@ class NodeStrategy(Strategy[core.Node]):
         seen = set[tuple[str, str]]()
         for index, taint in enumerate(obj.spec.taints):
             path = f"spec.taints[{index}]"
+            # Kubernetes reports these errors at `metadata.taints`, although the field is in the spec. REST
+            # clients get that path here too.
             taint_errors = errors.with_kubernetes_path(path, f"metadata.taints[{index}]")
+            # `check` adds a violation if its last argument, a syntax check, rejects the value.
             taint_errors.check(f"{path}.key", taint.key, names.qualified_name)
             taint_errors.check(f"{path}.value", taint.value, names.label_value)
             taint_errors.one_of(
@@ -243,6 +244,7 @@ def _describe_conditions(out: Description, node: core.Node) -> None:
     if not node.status.conditions:
         return
     out.line("Conditions:")
+    # The trailing spaces reproduce the column widths of `kubectl describe`.
     out.table(
         ("Type", "Status", "LastHeartbeatTime", "LastTransitionTime", "Reason", "Message"),
         (
@@ -288,6 +290,7 @@ def _describe_pods(out: Description, node: core.Node, pods: Sequence[core.Pod]) 
         ]
         created = time_since(pod.metadata.creationTimestamp, out.now_ns)
         rows.append((pod.metadata.namespace, pod.metadata.name, "", *shares, created))
+    # The empty column reproduces the layout of `kubectl describe`.
     out.table(
         ("Namespace", "Name", "", "CPU Requests", "CPU Limits", "Memory Requests", "Memory Limits", "Age"),
         rows,
@@ -311,11 +314,12 @@ def _pod_quantity(pod: core.Pod, name: str, section: RequestsOrLimits) -> Quanti
     spec = pod.spec
     # An integer: millicores for cpu, and whole units for all other resources.
     amount = pod_amounts(spec, section).get(name, 0)
-    # Print it in the notation of the pod's own quantities: binary (`Mi`) or decimal (`M`).
+    # Print it in the same `format` as the pod's own quantities: binary (`Mi`) or decimal (`M`).
     sources = [getattr(each.resources, section) for each in (*spec.containers, *spec.initContainers)]
     sources += [getattr(spec.resources, section), spec.overhead]
     notation = _sum(_amount(quantities, name) for quantities in sources).format
-    return Quantity(amount * (MILLI_IN_NANOS if name == "cpu" else NANO), notation)
+    nanos_per_unit = MILLI_IN_NANOS if name == "cpu" else NANO
+    return Quantity(nanos=amount * nanos_per_unit, format=notation)
 
 
 def _amount(amounts: Mapping[str, meta.Quantity], name: str) -> Quantity:

@@ -1,12 +1,12 @@
 """Decides whether NetworkPolicies allow a connection, and reports which rule is responsible.
 
-`orchestra can-reach` and the diagnosis of unreachable Ingresses and Services use it to explain traffic; it
+`orchestra can-reach` uses it, as does the code that explains why an Ingress or a Service is unreachable. It
 plays no part in enforcement. It shares no logic with the module `compiling`, which converts policies to the
 form that nodes enforce, so tests can compare the two implementations. Start with `PolicyEvaluator`.
 
 An endpoint is either end of a connection. Its `Role` says whether it is a pod, a node, an address outside the
-cluster, or a node's ingress proxy or DNS server. The last two run on every node and are not pods, but
-selectors match them as if they were pods in kube-system.
+cluster, or a node's ingress proxy or DNS server. Orchestra has these two built into every node. Selectors
+match them as if they were pods in kube-system, where policies written for Kubernetes expect them.
 
 Source: Kubernetes, "Network Policies".
 """
@@ -163,10 +163,9 @@ class PolicyEvaluator:
             ]
             endpoints += (
                 *proxy_and_dns_endpoints(node),
-                # The name of a node's endpoint, and the node that it is on, are both the node's name.
-                *(TrafficEndpoint(Role.NODE, name, name, (address,)) for address in own),
+                *(TrafficEndpoint(Role.NODE, name=name, node=name, addresses=(address,)) for address in own),
             )
-        # The endpoints that claim each IP address. An old pod's status may still list a newer pod's address.
+        # The endpoints that list each IP address. There may be several, if an old pod's address was reused.
         self._claimants: dict[str, list[TrafficEndpoint]] = {}
         for endpoint in endpoints:
             for address in endpoint.addresses:
@@ -175,7 +174,7 @@ class PolicyEvaluator:
     def endpoint_at(self, address: str) -> TrafficEndpoint:
         """Returns the pod or node that owns an IP address. An unknown address is outside the cluster."""
         address = canonical_address(address)
-        # Of several pods that claim the address, `address_owner` picks the one that has started last.
+        # Of several pods that list the address, `address_owner` picks the one that has started last.
         return address_owner(self._claimants.get(address, ())) or TrafficEndpoint(
             Role.OUTSIDE, addresses=(address,)
         )
@@ -191,10 +190,10 @@ class PolicyEvaluator:
         """Returns the verdict on a connection. Replies are always allowed if the connection is."""
         source = connection.source
         destination = connection.destination
-        # The keys of DNS_NAMES are "UDP" and "TCP".
+        # DNS_NAMES maps "UDP" and "TCP" to port names, so this tests for these two protocols.
         is_dns = connection.port == DNS_PORT and connection.protocol in DNS_NAMES
-        # The DNS server counts as a pod only as the destination of DNS queries, and the proxy only as a
-        # source. Otherwise both are just their node.
+        # Selectors match the DNS server only as the destination of DNS queries, and the proxy only as a
+        # source. Any other traffic from or to them is evaluated as traffic from or to their node.
         if source.role is Role.DNS:
             source = replace(source, role=Role.NODE)
         if destination.role is Role.PROXY or (destination.role is Role.DNS and not is_dns):
@@ -244,8 +243,8 @@ class PolicyEvaluator:
     ) -> Iterator[RuleMatch]:
         rules: Sequence[Rule] = policy.spec.ingress if direction == INGRESS else policy.spec.egress
         address = address_of(other, connection.version)
-        # A connection to a master's API port also counts as one to port 443 or 6443, because those are the
-        # ports that policies written for Kubernetes allow for its API.
+        # Policies written for Kubernetes allow its API at port 443 or 6443, but a master may listen on
+        # another port. So an egress rule for either of these also allows the master's real API port.
         equivalents = [connection]
         if (
             direction == EGRESS

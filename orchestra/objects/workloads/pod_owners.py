@@ -11,6 +11,7 @@ from orchestra.objects.kinds import Kind
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import WorkloadOrCronJob
 
+# `WorkloadOrCronJob` is a union of protobuf classes, which includes those of all these kinds.
 WORKLOADS: "Final[tuple[Kind[WorkloadOrCronJob], ...]]" = (
     kinds.DEPLOYMENT,
     kinds.STATEFUL_SET,

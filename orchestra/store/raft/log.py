@@ -12,7 +12,7 @@ from orchestra.base.records import dataclass
 from orchestra.store.raft.encoding import decode_configuration
 from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMark
 
-# What an entry counts for besides its data, in every limit that is measured in bytes.
+# Size limits count each entry as the length of its data plus this many bytes.
 ENTRY_OVERHEAD_BYTES = 24
 # The `bytes_max` of a `RaftLog.slice` that is to return all entries.
 UNLIMITED_BYTES = 1 << 62
@@ -47,8 +47,8 @@ class RaftLog:
         first_index - 1 <= durable <= last_index
 
     `commit` and `applied` may exceed `durable`, because a majority can persist an entry before this member
-    does. While a snapshot is being installed, `applied` still describes the old state machine and is below
-    `first_index - 1`, and `durable` already counts the snapshot.
+    does. Between `begin_install` and `finish_install`, the other indexes are already set as if the snapshot
+    were stored, but `applied` still describes the old state machine and is below `first_index - 1`.
     """
 
     __slots__ = (
@@ -101,7 +101,8 @@ class RaftLog:
                 raise ValueError(f"the log has entry {entry.index} where {mark.index + offset} belongs")
         self.extend(entries)
         self.durable = self.last_index
-        # The commit index on disk may be beyond the end of the log, if a crash lost those entries.
+        # The saved commit index may be beyond the end of the log, if a crash came before those entries were
+        # on disk.
         self.commit = max(mark.index, applied, min(hard_state.commit, self.last_index))
 
     @property

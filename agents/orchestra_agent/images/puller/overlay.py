@@ -1,6 +1,6 @@
 """Writes and detects overlayfs whiteouts and opaque directories in unpacked image layers.
 
-A layer uses them to delete files of the layers below it. `tree.py` writes them, and `stacks.py` reads them.
+A layer uses them to delete files of the layers below it.
 
 Source: Linux, Documentation/filesystems/overlayfs.rst.
 """
@@ -21,8 +21,9 @@ _USER_OPAQUE_XATTR: Final = "user.overlay.opaque"
 @cache
 def can_change_owners() -> bool:
     """Returns whether this process can chown files: it is root, and its user namespace has other uids."""
-    ids = Path("/proc/self/uid_map")
-    return os.geteuid() == 0 and (not ids.exists() or ids.read_text().split()[2:] != ["1"])
+    uid_map = Path("/proc/self/uid_map")
+    # Each line is "FIRST_UID_INSIDE FIRST_UID_OUTSIDE COUNT". A single line with the count 1 maps only root.
+    return os.geteuid() == 0 and (not uid_map.exists() or uid_map.read_text().split()[2:] != ["1"])
 
 
 def make_whiteout(path: bytes) -> None:

@@ -2,20 +2,23 @@
 
 In HAProxy, each backend of such a Service has a backup server: a Unix socket of the node agent. HAProxy
 connects there only while the backend has no endpoint, after it has applied the route's rules to the request.
-The agent holds that connection without reading from it, and asks the master to scale the workload up.
+The agent holds that connection without reading from it, and asks the control plane to scale the workload up.
 
 Once a pod listens, the agent releases the request: it splices the connection to a special frontend of
 HAProxy, which sends the request to a pod. So the agent needs no HTTP and no TLS, and pods see the proxy's
-usual source address. `sleeping.py` creates the holder.
+usual source address.
 
-Each Service port has a `ConnectionGate`. `gate.is_shut` is true from the scaling to zero until a pod listens.
-`gate.holds` says that new connections must wait, and stays true a little longer: until HAProxy has that pod's
-endpoint too. The gates share one `HeldConnections`, which requests the scaling up and holds at most HELD_MAX
-connections.
+Each Service port has a `ConnectionGate`, which goes through three states:
 
-HAProxy runs in a pod, and shares a folder with the agent. The backup sockets are in the subfolder HELD. Each
-is named by a *key*: the identifier of the HAProxy backend that gets its requests after their release.
-RELEASED is the file name of the special frontend's socket.
+1. `gate.is_shut` and `gate.holds`: no pod listens yet. Connections wait.
+2. Only `gate.holds`: a pod listens, but HAProxy lacks its endpoint. Connections wait for `gate.release()`.
+3. Neither: connections pass.
+
+The gates share one `HeldConnections`, which requests the scaling up and holds at most HELD_MAX connections.
+
+HAProxy runs in a pod, and shares a folder with the agent. The backup sockets are in its subfolder HELD. A
+*key* identifies a HAProxy backend for released requests, and is also the file name of the backup socket whose
+requests go to that backend. RELEASED is the file name of the special frontend's socket.
 
 `short_path` yields a path that fits the length limit of Unix sockets. A `ProxySide` is the asyncio protocol
 for one of two spliced connections, and `join` makes it forward its data to the other.
@@ -56,14 +59,17 @@ _AUTHORITY = 2
 
 
 class RequestHolder:
-    """Listens on the backup sockets in HAProxy's folder. It calls `changed` to request a new `prepare`."""
+    """Listens on the backup sockets in HAProxy's folder.
+
+    It calls `changed` when a pod has begun to listen. The owner must then call `prepare` again.
+    """
 
     def __init__(self, folder: Path, held_connections: HeldConnections, changed: Callable[[], None]) -> None:
         self._folder = folder
         self._held_connections = held_connections
         self._changed = changed
         self._gates: dict[ServicePort, ConnectionGate] = {}
-        # The gates whose endpoints were included in the last result of `prepare`.
+        # The gates that were not shut in the last call of `prepare`. `release` releases these.
         self._open_gates: list[ConnectionGate] = []
         # The listening sockets, each by the key of the HAProxy backend to which it releases its requests.
         self._servers: dict[str, asyncio.Server] = {}
@@ -87,14 +93,16 @@ class RequestHolder:
         hidden = {}
         for port, service in services.items():
             if port not in self._gates:
-                # A connection whose client has shut down its sending side counts as abandoned.
+                # `waits_for_half_closed=False` drops a held connection if HAProxy closes its sending side.
                 self._gates[port] = ConnectionGate(
                     self._held_connections, service, self._changed, waits_for_half_closed=False
                 )
             gate = self._gates[port]
             endpoints = desired.endpoints.get(port, frozenset())
-            # The gate probes the endpoints from `sources`, the IP addresses from which HAProxy connects.
-            gate.update(service in asleep and not endpoints, endpoints, desired.sources)
+            is_asleep = service in asleep and not endpoints
+            # The gate connects to the endpoints to find out whether they listen. It uses the same source IP
+            # addresses as HAProxy, `desired.sources`.
+            gate.update(is_asleep, endpoints, desired.sources)
             if gate.is_shut:
                 hidden[port] = frozenset[tuple[str, int]]()
         self._open_gates = [gate for gate in self._gates.values() if not gate.is_shut]
@@ -177,7 +185,7 @@ class _HeldRequest:
         self._gate = gate
         self.accepted_side = _AcceptedSide(self)
         self._release_side = ProxySide(self)
-        # `ProxySide` records here which side has received data last.
+        # `ProxySide` stores itself here when it receives data. This class never reads it.
         self.sender: ProxySide | None = None
         self._task: asyncio.Task[None] | None = None
 
@@ -200,7 +208,7 @@ class _HeldRequest:
         if self._release_side.transport is None:
             transport.abort()
             return
-        # For an unknown backend key HAProxy answers 503, in the request's own protocol.
+        # No backend has the key "none", so HAProxy answers a refused request with 503.
         self._release_side.transport.write(_header(self._key if passes else "none"))
         self._release_side.join(self.accepted_side)
         # `gate.hold` has paused reading from this connection, and `read_again` resumes it.

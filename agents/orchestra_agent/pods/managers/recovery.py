@@ -3,7 +3,7 @@
 The container runtime outlives the agent, and keeps each pod's checkpoint: the serialized state of the pod's
 state machine. A pod's worker (the task that runs the pod) saves the checkpoint before it acts, so the
 checkpoint has every container that may be running. Starts and stops that were decided but not carried out are
-carried out now, and exits that the agent has missed are delivered.
+carried out now, and each worker is told which of its containers have exited while the agent was down.
 
 The runtime names a container `<pod uid>/<container>/<run>`, where the run counts the container's starts. A
 pod's stage is OPENING while its sandbox is being created, STOPPING while its containers are being stopped,
@@ -35,8 +35,8 @@ async def recover_pods(recovered: RecoveredState, context: WorkerContext, regist
     restored_uids: set[str] = set()
     for uid, text in recovered.checkpoints.items():
         try:
-            # `backoff` has the delays of the crash-loop back-off. `ports` has the ports of each container.
-            machine, pod, ports = checkpoint.load(text, context.backoff)
+            # `backoff` has the delays of the crash-loop back-off.
+            machine, pod, host_ports = checkpoint.load(text, context.backoff)
         except (ValueError, KeyError, TypeError) as error:
             log.error("a pod's checkpoint cannot be read, stopping the pod", uid=uid, why=error)
             await context.runtime.delete_checkpoint(uid)
@@ -47,7 +47,7 @@ async def recover_pods(recovered: RecoveredState, context: WorkerContext, regist
             # The node has rebooted or the runtime has died, so the pod's containers are recorded as ended.
             machine.mark_containers_lost(context.clock.wall_ns())
         missed = list(_missed_events(uid, machine, recovered, context.clock.wall_ns()))
-        worker = registry.add(new_worker(pod, context, machine, ports))
+        worker = registry.add(new_worker(pod, context, machine, host_ports))
         for event in missed:
             await worker.tell(event)
         await _repeat_stop_signals(uid, machine, recovered, context)
@@ -100,13 +100,14 @@ def _missed_events(
                 yield events.Started(container.plan.name, container.run, running.started_ns, running.user)
         elif container.phase is Phase.STARTING:
             # The agent died before it requested the start, or before it learned that the start had failed.
+            # So this start does not count as a run.
             container.run -= 1
             container.phase = (
                 Phase.WAITING if machine.state.stage in (Stage.OPENING, Stage.RUNNING) else Phase.DONE
             )
         else:
-            # The runtime has no record of the container, so its real exit status is unknown. It is reported
-            # as killed together with the runtime's process (the spawner).
+            # The runtime has no record of the container, so its real exit status is unknown. Report the
+            # status that containers get when the runtime dies: killed by SIGKILL, with exit code 137.
             code, signal, reason, message = SPAWNER_LOST
             yield events.Exited(
                 container.plan.name, container.run, code, signal, now_ns, message, reason=reason

@@ -2,7 +2,7 @@
 
 The size of everything that it reads is limited. The library h11 parses the responses. It is imported at the
 first request, so the agent (the node daemon, like the kubelet) never loads it on a node without HTTP probes.
-Likewise, `lazy_pattern` is a `re.compile` that compiles at the first use.
+`lazy_pattern` is a `re.compile` that compiles at the first use.
 
 Source: Kubernetes' pkg/probe/http, also for the error messages.
 """
@@ -23,8 +23,7 @@ from orchestra.base.versions import KUBERNETES_VERSION
 from orchestra_agent.network.kernel import netns
 
 _HEAD_BYTES_MAX = 64 << 10
-# Up to this much of a body is read, so that a server can finish a short response before the connection
-# closes.
+# Read up to this much of a body, so that closing the connection does not interrupt a short response.
 _BODY_BYTES_MAX = 10 << 10
 _REDIRECTS_MAX = 10
 _USER_AGENT = f"kube-probe/{KUBERNETES_VERSION.rpartition('.')[0]}"
@@ -121,8 +120,8 @@ class _Response:
         import h11
 
         self._http = h11.Connection(h11.CLIENT)
-        # h11 parses a response only after a request, of which it needs only the method. It gets a dummy,
-        # because it would refuse some headers that a manifest may set.
+        # h11 parses a response only after it has seen a request, of which only the method matters. Give it a
+        # dummy request, because it would refuse some of the `httpHeaders` that the real one may have.
         self._http.send(h11.Request(method="GET", target="/", headers=[("Host", "")]))
         self._http.receive_data(head)
         try:
@@ -159,12 +158,12 @@ def _insecure_tls_context() -> ssl.SSLContext:
 
 
 async def connect(host: str, port: int) -> socket.socket:
-    """Opens a TCP connection as a plain socket, because an asyncio transport costs more than the whole probe.
+    """Opens a TCP connection. It returns a plain socket, which takes less CPU time than an asyncio transport.
 
     Raises: HttpFailure.
     """
-    # If the agent runs without root, it reaches pods only from a network namespace other than its own.
-    # `socket_towards` creates the socket in the namespace from which `host` is reachable.
+    # An agent without root keeps the routes to pods in a separate network namespace. `socket_towards` creates
+    # the socket in that namespace if `host` is an address of the pod network.
     connection = netns.socket_towards(host, socket.SOCK_STREAM)
     try:
         await asyncio.get_running_loop().sock_connect(connection, (host, port))

@@ -4,8 +4,8 @@ The agent (the node's daemon) accepts no connections from masters (the control p
 client, the master sends a request over the agent's session (its long-lived connection). The agent then opens
 a new gRPC call with that request's id, and the master connects this call to the client.
 
-An image command lists, pulls or removes the node's container images. A volume copy transfers the files of a
-PersistentVolume.
+An image command lists, pulls or removes the node's container images. A volume copy, a feature of Orchestra,
+transfers the files of a PersistentVolume from or to this node.
 """
 
 from __future__ import annotations
@@ -31,10 +31,10 @@ if TYPE_CHECKING:
 
 log = get_logger("agent.streams")
 
-# The most concurrent streams of users.
+# The limit on concurrent streams, apart from those that MASTERS_STREAMS_MAX counts.
 STREAMS_MAX = 256
-# A separate limit for the masters' own connections through this node, to webhooks and aggregated API servers.
-# Their requests have `for_master` set.
+# A master can reach webhooks and aggregated API servers through a port-forward stream of a node. The requests
+# for such streams have `for_master` set, and this separate limit.
 MASTERS_STREAMS_MAX = 2048
 
 
@@ -92,7 +92,7 @@ class StreamServer:
         grpc_call: Call = method(metadata=((OPEN_STREAM_ID, id_),))
         task = asyncio.current_task()
 
-        # Without this a task that waits for a quiet container would not notice that the master is gone.
+        # Otherwise a task that waits for a container's next output would not notice that the call has ended.
         def cancel(_: object) -> None:
             if task is not None:
                 task.cancel()
@@ -147,17 +147,19 @@ class StreamServer:
             from orchestra_agent.server.streams import image_commands
 
             context = self._context()
-            # With --images=ignore, containers run programs that are installed on the node, so a pull is
-            # refused. `pull_refusal` is the error message for that, or "" to allow pulls.
+            # An agent that was started with --images=ignore runs each container's command from the node's own
+            # files, and refuses to pull images. `pull_refusal` is the error message, or "" to allow pulls.
             pull_refusal = context.why_no_images if context.settings.ignores_images else ""
             await image_commands.run_command(call, message.open_stream.images, self._images, pull_refusal)
             return
+        # `copy` is a serialized command for a volume copy, and is empty for other streams.
         if message.open_stream.copy:
             from orchestra_agent.server.streams import volume_copies
 
             await volume_copies.run_command(call, message.open_stream.copy, self._context())
             return
         request = message.open_stream.request
+        # This is `nodes/NAME/proxy/logs/`, which reads the files in the node's log folder.
         if request.HasField("node_log"):
             from orchestra_agent.server.streams.node_log import send_node_log
 

@@ -1,8 +1,9 @@
 """Walks, hashes and checksums a volume's directory tree, for the sender and the receiver of a volume copy.
 
-A volume is copied from one node to another, and a pod may be changing the tree meanwhile. So files are
-reached only through file descriptors, and no symbolic link is followed. Each file is described by an `Entry`
-of trees_v1.proto. Contents are compared in blocks of 64 KiB, whose hashes are cached on disk between copies.
+Orchestra can copy the files of a PersistentVolume from one node to another, while a pod may be changing them.
+So files are reached only through file descriptors, and no symbolic link is followed. Each file is described
+by an `Entry` of trees_v1.proto. Contents are compared in blocks of 64 KiB, whose hashes are cached on disk
+between copies.
 """
 
 import contextlib
@@ -23,7 +24,7 @@ from orchestra.objects.volumes.copies import NO_ROOM
 from orchestra.pb.trees_v1_pb2 import Attribute, Entry, KnownHashes
 
 BLOCK_BYTES: Final = 64 << 10
-# No path of PATH_MAX bytes has more components.
+# The limit on nested directories. A path within PATH_MAX (4096 bytes) cannot be deeper: "a/a/a/...".
 DEPTH_MAX: Final = 2048
 # One item of `Entry.hashes`: a block's offset, and the first 16 bytes of its SHA-256.
 BLOCK_HASH: Final = struct.Struct(">Q16s")
@@ -43,7 +44,7 @@ class NoSpaceForCopy(OrchestraError):
     """The copy does not fit on the disk."""
 
     def __init__(self, why: str) -> None:
-        # The controller of volume copies recognizes this error by the text NO_ROOM.
+        # Only the message reaches the control plane, which recognizes this error by the phrase NO_ROOM.
         super().__init__(f"{NO_ROOM}: {why}")
 
 
@@ -52,7 +53,7 @@ class TreeItem(NamedTuple):
 
     # The entry, without its hashes.
     entry: Entry
-    # The path in /proc/self/fd of this very file. It is valid only until the walk continues.
+    # /proc/self/fd/N, where N is an open descriptor of the file. It is valid only until the walk continues.
     handle: str
     status: os.stat_result
 
@@ -99,7 +100,7 @@ def walk(root: Path) -> Iterator[TreeItem]:
     """Yields everything in a tree, sorted by name, each directory before its content."""
     # The first path of each file that has several hard links, by device and inode.
     linked: dict[tuple[int, int], bytes] = {}
-    # The root, the directories on the way to the current file, and last that file. Each level has a file
+    # A stack with one level for each component of the current path, starting at the root. A level has a file
     # descriptor, a path and, for a directory, the names in it that have not been visited yet.
     levels: list[tuple[int, bytes, list[bytes]]] = [(os.open(root, os.O_PATH | os.O_DIRECTORY), b"", [])]
     try:
@@ -156,6 +157,7 @@ def _entry(fd: int, path: bytes, status: os.stat_result) -> Entry:
         atime_ns=atime_ns,
         atime_far_seconds=atime_far,
         size=status.st_size if stat.S_ISREG(status.st_mode) else 0,
+        # With an empty path, readlink reads the link that `fd` itself refers to.
         target=os.readlink(b"", dir_fd=fd) if stat.S_ISLNK(status.st_mode) else b"",
         device=status.st_rdev,
         attributes=attributes_of(handle_of(fd)),
@@ -163,9 +165,10 @@ def _entry(fd: int, path: bytes, status: os.stat_result) -> Entry:
 
 
 def _split(time_ns: int) -> tuple[int, int]:
-    """Splits a time into an Entry's `*_far_seconds` and `*_ns` fields.
+    """Splits a time into seconds and nanoseconds, whose sum is the time.
 
-    The first is 0 unless the time is too far from 1970 for an int64 of nanoseconds.
+    An Entry stores them in `*_far_seconds` and `*_ns`. The seconds are 0 unless the time is too far from 1970
+    for an int64 of nanoseconds.
     """
     return (0, time_ns) if abs(time_ns) <= _NS_MAX else divmod(time_ns, NS_PER_SECOND)
 
@@ -260,7 +263,7 @@ def load_hashes(file: Path) -> dict[str, bytes]:
 
 
 def save_hashes(file: Path, hash_cache: Mapping[str, bytes]) -> None:
-    """Saves the hashes of files by their versions, so that the next copy need not read unchanged files."""
+    """Saves block hashes by `TreeItem.version`, so that the next copy need not read unchanged files."""
     data = KnownHashes(files=hash_cache).SerializeToString()
     # A failure is ignored, because it must be possible to move a volume off a full disk.
     with contextlib.suppress(OSError):

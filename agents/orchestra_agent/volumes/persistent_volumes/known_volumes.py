@@ -5,17 +5,17 @@ or have an outdated object for it. The node then reports its saved object, from 
 the data is. The object of a volume that was moved away or erased is kept for a while too, since it explains
 why the data is gone.
 
-Each object is saved as a file in the folder `held` of the node agent's data directory. The catalog is the
-agent's in-memory cache of volumes. `catalog.volumes` has the master's objects, and `catalog.last_known` the
-saved ones. `catalog.erased` names the volumes whose data this node has erased, but that a restored store
-lists again. The node reports an error for those instead of setting them up.
+Each object is saved as a file in FOLDER, in the node agent's data directory. The catalog is the agent's
+in-memory cache of volumes. `catalog.volumes` has the master's objects, and `catalog.last_known` the saved
+ones. `catalog.erased` names the volumes whose data this node has erased, but that a restored store lists
+again. The node reports an error for those instead of setting them up.
 
-A restore also sets resourceVersions back, so objects are compared by `version_of` instead. That version rises
-when a volume grows, when its data is replaced or moved, and when its list of snapshots and copies changes.
+A restore also sets resourceVersions back, so objects are compared by `version_of` instead. It returns the
+volume's size and the change counters that Orchestra keeps in an annotation, none of which ever decreases.
 `catalog.is_outdated` is true if the master's object has a lower version than the saved one.
 
-A volume is "marked for erasure" after a user has deleted it or its claim, if its reclaim policy is Delete.
-Its "home" is its folder on the node, which has the data in a subfolder.
+A volume with the reclaim policy Delete is "marked for erasure" by an annotation, after a user has deleted it
+or its claim. A volume's "home" is its folder on the node, which has the data in a subfolder.
 """
 
 import asyncio
@@ -38,8 +38,7 @@ log = get_logger("agent.volumes")
 
 FOLDER: Final = "held"
 _SUFFIX: Final = ".volume"
-# The most objects to keep of volumes that are gone: the master does not list them, and they have no folder
-# here.
+# The most objects to keep of volumes that the master does not list and that have no folder here.
 _GONE_MAX: Final = 256
 _RETRY_SECONDS: Final = 30.0
 
@@ -70,8 +69,8 @@ class KnownVolumes:
         self._catalog = catalog
         self._report = report
         self._folder = data_dir / FOLDER
-        # The catalog gets a new `volumes` dictionary for each session with a master. This is the one that
-        # `_compare` last saw, so a different one means a new session.
+        # The dictionary `catalog.volumes` as `_compare` last saw it. The catalog makes a new one for each
+        # session (connection to a master), so a different one means a new session.
         self._catalog_volumes: object = None
         # A shallow copy of that dictionary. An update replaces a volume's object, so `is` detects it.
         self._seen: dict[str, storage.PersistentVolume] = {}
@@ -122,14 +121,14 @@ class KnownVolumes:
             if known.metadata.uid == volume.metadata.uid and not self._has_data(known):
                 catalog.erased.add(name)
                 return
-            # Either the data exists despite the mark, or this is a new volume of the same name. Drop the
-            # saved object and use the master's.
+            # Either the data has not been erased, or this is a new volume of the same name. Drop the saved
+            # object and use the master's.
             del catalog.last_known[name]
             known = None
-        # The annotation PROVIDED is set once the volume's node has created its folder. The holders are the
-        # nodes that have the volume's data or a copy of it.
         if catalog.is_outdated(name):
             self._report_known_version(name)
+        # The annotation PROVIDED is set once the volume's folder has been created. `holders` returns the node
+        # that has the volume's data, and the nodes on which Orchestra keeps copies of that data.
         elif volumes.PROVIDED in volume.metadata.annotations and (
             known or self._node in volumes.holders(volume)
         ):
@@ -141,7 +140,7 @@ class KnownVolumes:
                 self._forget_oldest()
 
     def _report_known_version(self, name: str) -> None:
-        """Sends the saved object to the master, in the report's field `held`."""
+        """Sends the saved object to the master."""
         known = self._catalog.last_known[name]
         self._report(
             wire.VolumeReport(name=name, uid=known.metadata.uid, held=known, has_data=self._has_data(known))

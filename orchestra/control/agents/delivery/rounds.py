@@ -9,9 +9,9 @@ which fetches the chunks that its agent lacks.
 The table's *position* identifies its state after a seal. It has the `number` of seals so far, the store
 revision up to which the table is complete, and the `drain_version` (see `Rounds`) at that time.
 
-The table also remembers deleted objects, so that a reconnecting agent can get only what has changed. But an
-informer's LIST does not show earlier deletions. `table.record_list(revision)` tells the table that it may
-have missed deletions up to that revision, so an agent with an older state may need all objects again.
+The table also remembers deleted objects, so that a reconnecting agent can get only what has changed. An
+informer's LIST does not show earlier deletions, so `table.record_list(revision)` records that the table knows
+only the deletions after that revision. An agent whose state is older may need all objects again.
 
 In a small cluster a round finishes at once. In a large cluster it takes AGENT_SECONDS for each agent, and all
 changes that arrive meanwhile share the next round. So the leader sends a bounded number of messages a second.
@@ -32,10 +32,10 @@ from orchestra.store.kv.contract import Store
 AT_ONCE: Final = 32
 # How long a rate-limited round takes for each agent.
 AGENT_SECONDS: Final = 0.001
-# While many pods are being created, a round takes this many times as long, unless something waits for it.
+# While many pods are being created, a round takes this many times as long, unless a change is urgent.
 BURST_FACTOR: Final = 4
-# How many outboxes of a large cluster are woken in one event loop iteration. This also counts the outboxes
-# that call `wake` themselves, when they have an update for only their own agent.
+# How many outboxes of a large cluster are woken in one event loop iteration. The limit covers all calls of
+# `wake`: those of a round, and those for an update that concerns only one agent.
 _WAKES_MAX: Final = 64
 # A change waits for the rest of the current round, and then for its own. A third round is a safety margin.
 _ROUNDS_TO_ARRIVE: Final = 3
@@ -47,8 +47,8 @@ _UNSEALED_MAX: Final = 256
 class Rounds:
     """Records changes in `table`, seals them, and wakes the outboxes. Its task runs only while it has work.
 
-    `drain_version` returns a number that rises whenever a pod is no longer a ready endpoint anywhere. A
-    terminating pod keeps running until all agents know that, so such a change is urgent.
+    A terminating pod keeps running until all agents have stopped routing connections to it. So its removal
+    from the ready endpoints is urgent. `drain_version` returns a number that rises with each such removal.
     """
 
     def __init__(self, store: Store, informers: Informers, drain_version: Callable[[], int]) -> None:
@@ -91,8 +91,8 @@ class Rounds:
         """Records an object's new state, and returns whether it is a change.
 
         `update` is the encoded message for the agents, and `revision` the store revision of the change.
-        `precedes` is a namespace: each agent gets this change before any later pod of that namespace, even
-        if that is ahead of the next round. So a new pod's node already knows the Services of its namespace.
+        `precedes` is a namespace, or "" for all. If a pod of that namespace is sent to an agent before the
+        next round, this change is sent to it first. So a new pod's node knows the Services of its namespace.
         """
         return self._change(key, SharedEntry(update, revision), precedes)
 
@@ -107,15 +107,16 @@ class Rounds:
             if self.table.unsealed_count >= _UNSEALED_MAX:
                 # Pass 0 so that the table's revision does not advance: one store revision can change several
                 # objects, and the informer that is calling may not have delivered all of them yet.
-                self.table.seal(0, self._drain_version())
+                self.table.seal(revision=0, drain_version=self._drain_version())
         elif self._task is None:
             self._task = asyncio.get_running_loop().create_task(self._run(), name="rounds")
         return True
 
     def record_subscription(self) -> None:
-        """Tells the table that it has missed no removal after the informers' current revisions.
+        """Records that the table knows only the deletions after the informers' current revisions.
 
-        Call it when the handlers that call `put` and `remove` have subscribed to the informers.
+        Call it once the handlers that call `put` and `remove` have subscribed to the informers. They are not
+        told of objects that were deleted before that.
         """
         self.table.record_list(max(source.revision for source in self._informers))
 
@@ -174,7 +175,7 @@ class Rounds:
         store_revision = self._store.revision
         complete_revision = store_revision
         for source in self._informers:
-            # An informer that has listed its objects again may have missed removals before that revision.
+            # `listed_revision` is the revision of the informer's latest LIST.
             self.table.record_list(source.listed_revision)
             # `has_seen` says whether the informer has every change of its kind up to that revision.
             if not source.has_seen(store_revision):

@@ -1,11 +1,14 @@
 """The node lifecycle controller: maintains the Ready condition and the taints of each node.
 
-Unlike Kubernetes, it does not wait for missed heartbeats: a node is *lost* as soon as its agent's connection
-closes. `plans.lifecycle` decides, and the controller in `taint_eviction` deletes the pods.
+Each node's agent (Orchestra's kubelet) keeps a connection to the control plane. Unlike in Kubernetes, a node
+is *lost* as soon as that connection closes. The module `plans.lifecycle` computes a node's *plan*: its new
+condition and taints, and the pods to evict or to mark as not ready. `taint_eviction` deletes the pods.
 
 While at least `many_lost_nodes` nodes (16 by default) are lost, but not all, the lost nodes are *cut off*:
-their pods are removed from all EndpointSlices at once, without first writing each pod's status. A
-*disruption* is the loss of most nodes (partial) or of all nodes (full). It slows eviction down.
+EndpointSlices treat their pods as not ready at once, without waiting for a write of each pod's status.
+
+Independently of that, a *disruption* is the loss of at least 55% of the nodes (partial) or of all nodes
+(full). It slows eviction down.
 """
 
 from functools import partial
@@ -133,6 +136,7 @@ class NodeLifecycleReconciler:
             await self._write_condition(key, observed.node, plan.condition)
         if plan.taints is not None:
             await self._write_taints(key, observed.node, plan.taints)
+        # The pods of a node that is cut off were skipped above, so `evictions` marks them as not ready.
         if plan.evict or (observed.is_cut_off and plan.unready):
             self.evictions.queue.add(key)
         return requeue_at(plan.requeue_at_ns, self._clock.monotonic_ns())
@@ -155,24 +159,29 @@ class NodeLifecycleReconciler:
     def _plan(self, key: str) -> tuple[NodeObserved, NodePlan] | None:
         """Updates the disruption state and `cut_off`, and plans a node. Returns None if the node is gone."""
         now_ns = self._clock.monotonic_ns()
+        # The result is the lost nodes if the disruption state has changed, and is empty otherwise.
         for name in self._health.update_disruption(now_ns):
             self.queue.add(name)
-        node = self._nodes.get("", key)
+        node = self._nodes.get(namespace="", name=key)
         if node is None:
             return None
-        # `at_ns` is when the node was lost, or when its agent must have connected, or, during a shutdown,
-        # when its critical pods are evicted. Otherwise it is None.
+        # The meaning of `at_ns` depends on the state:
+        # - lost: when the node was lost;
+        # - agent restarting, or not seen since the control plane started: its deadline for connecting;
+        # - machine shutting down: the deadline for evicting the pods with a system-critical priority;
+        # - connected: None.
         state, at_ns = self._health.agent_state(key, now_ns)
         lost = self._health.lost_count
+        # A disruption may postpone the evictions from a lost node until this time.
         not_before_ns = self._health.evict_not_before_ns(key)
         if state is not AgentState.LOST or self._health.disruption is Disruption.FULL:
             self.cut_off.discard(key)
         elif lost >= self._settings.many_lost_nodes or key in self.cut_off:
             self.cut_off.add(key, at_ns or 0)
-            # Losses are noticed one by one, so losing a fifth of all nodes (a "wave") may be the start of a
-            # disruption. Evictions then wait briefly, to see whether more nodes are lost.
-            wave_ns = lifecycle.wave_ends_ns(len(self._nodes), lost, at_ns or 0, self.cut_off.last_loss_ns)
-            not_before_ns = max(not_before_ns, wave_ns)
+            # Losses are noticed one by one, so a disruption may be just beginning. If a fifth of all nodes
+            # are lost, evictions wait until a second passes without a further loss (at most 10 s).
+            until_ns = lifecycle.wave_ends_ns(len(self._nodes), lost, at_ns or 0, self.cut_off.last_loss_ns)
+            not_before_ns = max(not_before_ns, until_ns)
         observed = NodeObserved(
             node=node,
             agent=state,
@@ -180,8 +189,8 @@ class NodeLifecycleReconciler:
             pods=self._pods.by_index(BY_NODE, key) if lifecycle.needs_pods(node, state) else (),
             eviction_grace_ns=self._settings.node_eviction_grace_ms * NS_PER_MS,
             disruption=self._health.disruption,
-            # An annotation marks pods that must stop before a replacement starts, as in a StatefulSet. Their
-            # agent kills them after `lease_ns` without contact to the control plane. Eviction waits for that.
+            # After this long without contact to the control plane, an agent kills the pods that must never
+            # run twice, such as a StatefulSet's. Those pods are evicted only after that.
             lease_ns=self._context.lease_ns,
             lost_at_ns=at_ns or 0,
             awaited_until_ns=at_ns if state not in (AgentState.CONNECTED, AgentState.LOST) else None,
@@ -238,8 +247,7 @@ class NodeLifecycleReconciler:
             self._recorder.record(node, "Normal", reason, f"Node {key} status is now: {reason}")
 
     async def _write_taints(self, key: str, node: core.Node, taints: tuple[core.Taint, ...]) -> None:
-        # The keys of the taints that this controller sets: not ready, unreachable, unschedulable and
-        # pressure.
+        # The keys of this controller's taints: not ready, unreachable, unschedulable and pressure.
         managed = lifecycle.MANAGED_TAINTS
 
         def change(live: core.Node) -> bool:

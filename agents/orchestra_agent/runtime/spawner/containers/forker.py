@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.config import ProcessConfig
     from orchestra_agent.runtime.spawner.protocol import OpenRequest, ReceivedExecute
 
-# File descriptors that the spawner keeps free for itself. Starting a container briefly needs seven.
+# File descriptors that the spawner keeps free for itself. Starting one container opens seven at its peak.
 _DESCRIPTORS_RESERVED = 24
 _CAP_MKNOD = 1 << 27
 
@@ -59,7 +59,8 @@ class Forker(Serializable):
     """Owns the node's root file system, PID namespaces and cgroups. It never waits for a container."""
 
     # The spawner upgrades itself by execve, and passes this object to the new version in serialized form.
-    # TRANSIENT attributes are not serialized. STATE_FIELDS has the serialized names of renamed attributes.
+    # TRANSIENT attributes are not serialized. STATE_FIELDS maps a renamed attribute to its name in earlier
+    # releases, under which it is still serialized.
     TRANSIENT = ("guard", "preforked", "spare_namespaces", "unstarted")
     STATE_FIELDS: ClassVar = {"node_rootfs": "ground", "pid_namespaces": "pids", "cgroups": "groups"}
 
@@ -88,19 +89,20 @@ class Forker(Serializable):
     def open(self) -> Self:
         """Creates the node's cgroup, and opens the spawner's PID namespace."""
         self.cgroups = cgroups.Cgroups.create(self._node_tag)
-        # These are the cgroup hierarchies that enforce no limits, such as `devices` in v1.
+        # These are the hierarchies that Orchestra does not use for resource limits, such as v1's `devices`.
         self.cgroups.find_other_hierarchies(self._node_tag)
         self.pid_namespaces.open()
         return self
 
     def resume(self) -> None:
         """Finishes the setup, both in a new spawner and after the state of another version was loaded."""
-        # Labels this process as the node's spawner. The label is kept in RLIMIT_LOCKS, which Linux ignores.
+        # Lets other processes recognize the spawner, by a special value in its otherwise unused RLIMIT_LOCKS.
         process_tags.mark_spawner(self._node_tag)
         if self.node_rootfs is not None:
-            # Creates the overlay layer with the mount points that an image may lack.
+            # Creates overlay layers with the directories that every container needs, such as /proc and /dev.
             self.node_rootfs.prepare_images()
-            # Pause processes get an empty network namespace, or /proc/1/net would show the node's network.
+            # Creates an empty network namespace for pause processes. In the node's network namespace, they
+            # would show its connections to their containers in /proc/1/net.
             self.pid_namespaces.hide_network()
         # The version is 0 if no usable cgroups have been found.
         if not self.cgroups.version:
@@ -108,7 +110,10 @@ class Forker(Serializable):
         self.cgroups.find_other_hierarchies(self._node_tag)
 
     def start_guard(self) -> None:
-        """Makes sure that a container without a pause process ends with the spawner. Raises: OSError."""
+        """Starts `guard`. Raises: OSError.
+
+        A container that is PID 1 itself could otherwise outlive the spawner. A pause process dies with it.
+        """
         self.guard.start(self._node_tag)
 
     def reaped(self, pid: int) -> None:
@@ -145,9 +150,8 @@ class Forker(Serializable):
     def open_sandbox(self, request: OpenRequest) -> Sandbox:
         """Creates a pod's cgroup, tmpfs volumes and namespaces. Raises: OSError."""
         sandbox = Sandbox(request["pod"])
-        # "leased" is set for a pod with the annotation orchestra.dev/at-most-one: "true". If the control
-        # plane stops confirming the node's heartbeats, the spawner kills such a pod before it is replaced on
-        # another node (see `lease.py`).
+        # "leased" is set for a pod that must never run twice, such as a StatefulSet's. The spawner kills it
+        # if the node loses contact with the control plane for too long, before another node replaces it.
         sandbox.leased = request["leased"]
         self.cgroups.make(sandbox.pod, request["limits"])
         if self.node_rootfs is None:
@@ -167,6 +171,7 @@ class Forker(Serializable):
             if request["user_ids"]:
                 sandbox.users = UserNamespace.make(sandbox.pod, request["user_ids"])
                 sandbox.users.chown_tree(sandbox.rootfs.path)
+            # These are the namespaces that the pod's containers share, such as its network namespace.
             sandbox.namespaces = namespaces.make_shared(request, self.spare_namespaces, sandbox.users)
             if request["share_pids"]:
                 self._make_pid_namespace(sandbox)
@@ -224,6 +229,7 @@ class Forker(Serializable):
         # An image's program is PID 1 of its own namespace. Any other program gets a pause process as PID 1.
         is_pid_1 = is_image and sandbox.has_separate_pid_namespaces and target is None
         try:
+            # If the container has `tty` and an image, this sets `config["own_terminal"]` (see below).
             streams = stdio.for_container(config, own_terminal=is_image)
         except OSError:
             log.close()
@@ -238,10 +244,11 @@ class Forker(Serializable):
                     # Refreshes the list of the node's mounts, from which the container's root is built.
                     self.node_rootfs.read_mounts()
                 self._deny_devices(config)
-                # Gives volumes shared mount propagation if the container asks, and adds them to this list.
+                # Makes a volume a shared mount (MS_SHARED) if the container asks for mount propagation in it,
+                # and adds it to `shared_volumes`.
                 volume_sources.share_volumes(config, sandbox.shared_volumes)
             if is_image:
-                # The view is what the container gets mounted at /sys/fs/cgroup.
+                # Chooses the cgroup directories that are mounted at /sys/fs/cgroup in the container.
                 config["cgroup_view"] = self.cgroups.hierarchies.prepare(
                     group, config, sandbox.host_pids, self.cgroups.devices_group(group)
                 )
@@ -294,7 +301,8 @@ class Forker(Serializable):
             process.terminal_socket = streams.outer[0]
         else:
             # The spawner keeps the container's stdin, and copies its output to the log.
-            process.capture(*streams.split())
+            stdin_fd, output_fds = streams.split()
+            process.capture(stdin_fd, output_fds)
         return process
 
     def _deny_devices(self, config: ProcessConfig) -> None:
@@ -304,14 +312,15 @@ class Forker(Serializable):
             return
         group = cgroups.group_of(config["container"])
         rules = device_rules.rules_of(security["devices"], config["mounts"])
-        # In cgroup v1, containers of images may share one cgroup of the devices controller. The exceptions
-        # are those with CAP_SYS_ADMIN, and those whose Kubernetes namespace enforces Pod Security.
+        # In cgroup v1, containers that run images may share one `devices` cgroup, which saves creating one
+        # for each. A container is excluded if it could change that cgroup (CAP_SYS_ADMIN), or if its
+        # Kubernetes namespace enforces Pod Security.
         may_share = config["base"] == "image" and cgroup_view.may_share_groups(security)
         if not self.cgroups.deny_devices(group, rules, may_share=may_share):
-            # No cgroup enforces the rules, so the container must not get device files: it cannot create any,
-            # and cannot use those that an image has, or that a pod has created in a volume on another node.
+            # No cgroup enforces the rules, so keep the container from creating device files.
             security["capabilities"] &= ~_CAP_MKNOD
-            # If the spawner is root on the host, the image and the volumes are mounted with nodev.
+            # Its image or its volumes may already contain some. Mount those with nodev, unless the spawner is
+            # root only in a user namespace.
             config["no_devices_in_volumes"] = syscalls.is_host_root()
 
     def _start_preforked(
@@ -342,7 +351,7 @@ class Forker(Serializable):
                     self.pid_namespaces, node, 1 + len(self.unstarted), for_image=for_image
                 )
         preforked = self.preforked.of_kind(for_image=for_image)
-        # A preforked process has a mount namespace that is older than the mounts of shared volumes.
+        # A preforked process already has its mount namespace, which lacks the MS_SHARED mounts of volumes.
         if not preforked.pid or sandbox.shared_volumes:
             return None
         status_r, status_w = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
@@ -376,17 +385,17 @@ class Forker(Serializable):
             if not self.unstarted:
                 self.spare_namespaces.make()
             if self._can_prefork(node):
-                # With `has_time`, the copy-on-write page faults that follow a fork are triggered now, so that
-                # they do not delay the next start.
+                # A fork makes the next write to each memory page slow (copy-on-write). `has_time` says that
+                # no container is about to start, so these page faults are triggered now and not in a start.
                 self.preforked.fork(self.pid_namespaces, node, has_time=not self.unstarted)
             else:
-                # Starts only a pause process.
+                # Starts only the pause process for the next container.
                 self.pid_namespaces.keep_spare()
 
     def _can_prefork(self, node: NodeRootfs) -> bool:
-        # Preforking needs a working overlayfs mount of the node's root, and the "node layer": an overlay
-        # layer that hides the node's /tmp, /run and /dev from containers. With `can_fork_into`, clone3 starts
-        # each process directly in its cgroup, which does not exist in advance.
+        # Preforking needs overlayfs (`overlay_options` is empty without it), and the overlay layer that hides
+        # the node's /tmp, /run and /dev from containers. It is not used if clone3 can start a process
+        # directly in its cgroup (`can_fork_into`), because that cgroup does not exist in advance.
         return bool(node.overlay_options and node.has_node_layer and not self.cgroups.can_fork_into)
 
     def undo_preparation(self) -> None:
@@ -395,7 +404,7 @@ class Forker(Serializable):
         self.spare_namespaces.close()
         self.guard.end()
         if self.node_rootfs is not None:
-            # Undoes the shared mount propagation through which preforked processes saw later mounts.
+            # Preforking has made the spawner's directory a shared mount (MS_SHARED). This undoes that.
             self.node_rootfs.stop_sharing()
 
     # -- commands in containers ------------------------------------------------------------------
@@ -416,6 +425,7 @@ class Forker(Serializable):
             "security": defaults.completed_security(container.security),
             "seccomp_filter": container.seccomp_filter,
             "oom_score": container.oom_score,
+            # In cgroup v2 this is the main process's current cgroup, which may be below the container's.
             "cgroup": self.cgroups.group_of_commands(container.group, container.pid),
         }
         streams = stdio.for_command(config, request["streams"], f"/proc/{container.pid}/root")
