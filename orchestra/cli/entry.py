@@ -13,20 +13,21 @@ signal.signal(signal.SIGINT, signal.SIG_DFL)
 def main() -> int:
     """Runs the command line and returns its exit code.
 
-    Python decodes arguments, variables and file names by the locale. If that is not UTF-8, the process
-    restarts itself in Python's UTF-8 mode, so that names are the same on every machine of a cluster.
+    Python decodes arguments, environment variables and file names with the locale's encoding. If that is not
+    UTF-8, the process restarts itself in Python's UTF-8 mode, so that all machines decode them alike.
     """
     if sys.getfilesystemencoding() != "utf-8" and not sys.flags.utf8_mode:
         os.execv(sys.executable, [sys.executable, "-X", "utf8", *sys.orig_argv[1:]])
     from orchestra.base.startup.fast_imports import use_fast_imports
     from orchestra.base.startup.garbage_collection import pause_collections, skip_last_collections
 
-    # To run faster, pause the cyclic garbage collector (commands that use asyncio resume it), load our own
-    # modules with a quicker import hook, and skip the garbage collection at exit.
+    # These calls save time. This one turns off the cyclic garbage collector, until an event loop is started.
     pause_collections()
+    # An import hook loads Orchestra's modules directly from their .pyc files.
     use_fast_imports()
     from orchestra.cli.main import main as run
 
+    # Python then skips its garbage collection at exit.
     skip_last_collections()
     signal.signal(signal.SIGINT, signal.default_int_handler)
     code = run()

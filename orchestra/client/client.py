@@ -5,8 +5,10 @@ base classes in `calls/` add the others. A master is an API server of the cluste
 and retries failed calls.
 
 The API has one set of RPCs for all kinds. `kind_fields` returns the request field that names the kind, and
-`from_envelope` takes the object out of `api.Object`, the message that can hold an object of any kind. The
-lambda that a method passes to `_call` picks the RPC from an `endpoint`, which has one master's gRPC stubs.
+`from_envelope` takes the object out of `api.Object`, the message that can hold an object of any kind.
+
+The inherited `_call` makes one RPC. Its first argument selects the RPC from an `endpoint`, which has the gRPC
+stubs for one master. `write=True` forbids a retry if the master may already have executed the request.
 """
 
 import json
@@ -49,12 +51,13 @@ _PATCH_TYPES = {
 class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, UsageCalls, WriteCalls):
     """A connection to a cluster, given by one or several masters' addresses: `Client("a:7070,b:7070")`.
 
-    It switches to another address when a master cannot be reached. Returned objects belong to the caller, who
-    may change them. Every method raises ApiError; `timeout` is the call's deadline in seconds.
+    It switches to another address when a master cannot be reached. Returned objects are not shared, so the
+    caller may modify them. A failed call raises ApiError; `timeout` is the call's deadline in seconds.
 
-    target, credentials: by default from the environment, the configuration file or the pod's ServiceAccount.
-    deadline_seconds: the deadline of calls without a `timeout`. By default it is 10, and 40 for a write,
-    which may wait for a webhook.
+    target, credentials: by default from the environment, ~/.orchestra/config.yaml or the pod's
+    ServiceAccount.
+    deadline_seconds: the deadline of calls without a `timeout`. By default it is 10 seconds for a read, and
+    40 for a write, which may wait for an admission webhook.
     retry_seconds: how long a call retries while no master can be reached, before it raises Unavailable.
     field_manager: the name that `metadata.managedFields` records for this client's writes.
     on_warning: is called with each warning of the server. By default warnings are logged.
@@ -87,7 +90,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         )
         self._field_manager = field_manager
         # The names of the CRDs that this client has just written, by the (apiVersion, kind) that they define.
-        # A call for such a kind first waits until the server serves it.
+        # The base classes use it to wait for a new CRD to be established before they use its kind.
         self._definitions = {}
 
     @property
@@ -218,7 +221,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         )
         if revision:
             request.resource_version = str(revision)
-        return Watch(self._connection, kind, request, bookmarks)
+        return Watch(self._connection, kind, request, bookmarks=bookmarks)
 
     async def patch(
         self,
@@ -253,7 +256,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         answer = await self._call(
             lambda endpoint: endpoint.objects.Patch, request, write=True, timeout=timeout
         )
-        # A patched CRD is added to `_definitions`, so that later calls wait until its kind is served.
+        # This returns the object unchanged. If it is a CRD, its name is also recorded in `_definitions`.
         return self._remember_if_definition(from_envelope(answer, kind), dry_run)
 
     async def delete(
@@ -380,8 +383,8 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
     ) -> "insight_pb.Explanation":
         """Explains why an object is unhealthy, as `orchestra why` does.
 
-        The result is a chain of causes, from the object down to a container, a node or a
-        PersistentVolumeClaim.
+        `ref` has the object's API group, kind, namespace and name. The result is a chain of causes, from the
+        object down to a container, a node or a PersistentVolumeClaim.
 
         Raises: NotFound; NotSupported if the masters are older than 0.5.0.
         """
@@ -392,7 +395,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
     async def explain_url(self, url: str, *, timeout: float | None = None) -> "insight_pb.Explanation":
         """Like `explain`, but begins at the Ingress or Gateway API rules that match a URL or a host name.
 
-        Raises: NotFound if no Ingress or route has the host; NotSupported for masters up to 0.5.0.
+        Raises: NotFound if no Ingress or route has the host; NotSupported if the masters run 0.5.0 or older.
         """
         from orchestra.client.calls import insight
 
@@ -402,6 +405,8 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         self, namespace: str = "", *, problems: int = 0, timeout: float | None = None
     ) -> "insight_pb.Summary":
         """Returns the dashboard's overview: the numbers of nodes, applications and pods by their health.
+
+        An application is a workload, such as a Deployment, or a pod that belongs to no workload.
 
         namespace: "" means all namespaces.
         problems: how many descriptions of what is wrong to include, the worst first; up to 200.

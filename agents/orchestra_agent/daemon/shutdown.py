@@ -1,9 +1,9 @@
-"""Shuts an agent down, and decides what happens to its pods. `agent.py` calls it after a stop signal.
+"""Shuts the node agent down, and decides what happens to its pods. `agent.py` calls it after a stop signal.
 
-The agent is Orchestra's kubelet, and a master is a control plane server. There are three cases. If the
-machine is shutting down, the pods move to other nodes. With --stop-pods, they stop with the agent. Otherwise
-they keep running under the spawner, the parent process of all containers, until the next agent takes them
-over.
+The node agent is Orchestra's kubelet, and a master is a control plane server. There are three cases. If the
+machine is shutting down, the master replaces the pods on other nodes ("moves" them). With --stop-pods, they
+stop with the agent. Otherwise they keep running until the next agent takes them over. That is possible
+because their containers are children of a separate process, the "spawner", which outlives the agent.
 """
 
 import asyncio
@@ -40,8 +40,8 @@ class AgentShutdown:
     volumes: VolumeCatalog
     # The files in which the agent keeps its state across restarts.
     store: NodeStateStore
-    # Prepares the "death notice", a gRPC call that the spawner makes to a master after the agent has exited.
-    # It tells the master that the node's pods are still running.
+    # Prepares the "death notice": a gRPC request that the spawner sends to a master after the agent has
+    # exited, to report that the node's containers are still running.
     death_notice: DeathNoticeUpdater
     # Called before the agent stops its pods. From then on, the agent starts no pod and reports no pod's
     # status, so that the stopped pods do not look failed.
@@ -64,11 +64,11 @@ class AgentShutdown:
             await self.registry.stop_all(self.settings.exit_grace_seconds)
             return True
         await self._flush()
-        # With `attended`, the master expects the spawner to send the death notice and to keep that call open
-        # until an agent is back. Without the call, the master then concludes that the whole machine is down.
-        # `stays_open` is false if the master or the spawner is too old to keep the call open.
-        attended = self.death_notice.stays_open and self._is_any_running()
-        await self.session.say_goodbye(restarting_s=RESTART_SECONDS, attended=attended)
+        # The spawner sends the death notice only if a container is running. Unless it or the master is of an
+        # old version (`stays_open` is then false), it keeps that RPC open until a new agent has started.
+        spawner_stays_connected = self.death_notice.stays_open and self._is_any_running()
+        # With `attended`, the master monitors that RPC, and treats the node as lost if the RPC breaks.
+        await self.session.say_goodbye(restarting_s=RESTART_SECONDS, attended=spawner_stays_connected)
         if len(self.registry):
             log.warning(
                 "the agent stops, its pods keep running: the next agent of this data directory takes them "
@@ -86,8 +86,7 @@ class AgentShutdown:
         seconds = self.settings.shutdown_seconds
         # Ask the service manager for more time before it kills this process.
         notify.extend_stop_timeout(seconds + critical_s)
-        # `moved` is whether the master has begun to move the pods.
-        moved = await node_shutdown.move_pods(self.session, self.registry, seconds, critical_s)
+        has_move_begun = await node_shutdown.move_pods(self.session, self.registry, seconds, critical_s)
         left_s = seconds - critical_s - (loop.time() - began)
         # Orchestra periodically copies a "replicated" volume to other nodes. Wait for a final copy of each
         # such volume whose pods have stopped, so that their replacements start without losing data.
@@ -95,9 +94,9 @@ class AgentShutdown:
             self.session, self.registry, self.volumes, self.settings.name, left_s
         )
         await self._flush()
-        # If the master has not begun to move the pods, it is asked to wait for this node as for a restarting
-        # agent. Pods that no other node can take start here again after the reboot.
-        await self.session.say_goodbye(restarting_s=0 if moved else RESTART_SECONDS)
+        # If the master has not begun to move the pods, it is asked to wait RESTART_SECONDS before it replaces
+        # them. Pods that no other node can take start here again after the reboot.
+        await self.session.say_goodbye(restarting_s=0 if has_move_begun else RESTART_SECONDS)
         self.close()
         left_s = max(seconds - (loop.time() - began), critical_s)
         await node_shutdown.stop_pods(self.registry, left_s, critical_s)
@@ -108,5 +107,4 @@ class AgentShutdown:
             await self.store.flush()
 
     def _is_any_running(self) -> bool:
-        """Whether any container runs on this node. Otherwise the spawner does not call the master."""
         return any(container.is_running for worker in self.registry for container in worker.state.containers)

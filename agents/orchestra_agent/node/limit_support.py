@@ -1,7 +1,7 @@
 """Reports which resource limits this node cannot enforce for lack of cgroup controllers, and how to fix that.
 
-The results appear in the Node condition LimitsEnforced, and in Events of the affected pods. `ControlGroups`
-is the container runtime's report on what the node's cgroups can enforce.
+The results appear in Orchestra's own Node condition LimitsEnforced, and in Events of the affected pods.
+`ControlGroups` is the container runtime's report on what the node's cgroups can enforce.
 """
 
 from collections.abc import Sequence
@@ -17,21 +17,22 @@ _COMMAND_LINES: Final = ("/boot/firmware/cmdline.txt", "/boot/cmdline.txt")
 _PARAMETERS: Final = "cgroup_enable=memory cgroup_memory=1"
 
 
-def remedy(missing_controllers: Sequence[str], controllers: str, command_line: str, file: str) -> str:
+def remedy(missing_controllers: Sequence[str], proc_cgroups: str, command_line: str, file: str) -> str:
     """Returns advice on enabling the memory controller if the kernel has it disabled, and otherwise "".
 
-    `missing_controllers` are the controllers that this node cannot use. `controllers` and `command_line` are
+    `missing_controllers` are the controllers that this node cannot use. `proc_cgroups` and `command_line` are
     the texts of /proc/cgroups and /proc/cmdline. `file` is the Raspberry Pi's file with the command line. It
     is "" on other machines.
     """
     # The columns are: name, hierarchy, number of cgroups, enabled.
-    rows = [line.split() for line in controllers.splitlines()]
+    rows = [line.split() for line in proc_cgroups.splitlines()]
     enabled = {row[0]: row[3] for row in rows if len(row) == 4}
     is_disabled_by_flag = any(
         word.startswith("cgroup_disable=") and "memory" in word.partition("=")[2].split(",")
         for word in command_line.split()
     )
-    # Newer kernels do not list disabled controllers. A Raspberry Pi has this one disabled by default.
+    # Newer kernels omit disabled controllers from /proc/cgroups. If "memory" is absent, it counts as disabled
+    # if the command line says so, or on a Raspberry Pi, where that is the default.
     is_disabled = enabled["memory"] == "0" if "memory" in enabled else (is_disabled_by_flag or bool(file))
     if "memory" not in missing_controllers or not is_disabled:
         return ""
@@ -42,10 +43,10 @@ def remedy(missing_controllers: Sequence[str], controllers: str, command_line: s
 def why_not_enforced(groups: ControlGroups) -> str:
     """Returns why this node does not enforce some limits, and how to fix it."""
     file = next((path for path in _COMMAND_LINES if Path(path).exists()), "")
-    controllers = _read("/proc/cgroups")
+    proc_cgroups = _read("/proc/cgroups")
     command_line = _read("/proc/cmdline")
-    # `groups.missing` is the container runtime's explanation of why controllers are missing.
-    return remedy(groups.missing_controllers, controllers, command_line, file) or groups.missing
+    explanation_from_runtime = groups.missing
+    return remedy(groups.missing_controllers, proc_cgroups, command_line, file) or explanation_from_runtime
 
 
 def _read(path: str) -> str:

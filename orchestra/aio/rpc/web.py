@@ -1,4 +1,4 @@
-"""The interface between the server and its handlers for plain HTTP requests, as opposed to gRPC calls.
+"""The interface between Orchestra's gRPC server and its handlers for plain HTTP requests.
 
 Kubernetes' REST API, the image registry and the dashboard are such handlers. They see the same `HttpRequest`
 for HTTP/2, which our own implementation serves, and for HTTP/1.1, which aiohttp serves.
@@ -12,7 +12,7 @@ from orchestra.aio.rpc.contract import RequestOrigin
 
 # Names are in lower case. A name may occur several times.
 Headers = Sequence[tuple[str, str]]
-# In a response, this header asks the client to use a new connection for further requests, also with HTTP/2.
+# In a response, this header makes the server close the connection gracefully. With HTTP/2 it sends GOAWAY.
 CLOSE: Final = ("connection", "close")
 # How long the server waits, after it has sent everything, for a slow client to read it and close the
 # connection.
@@ -46,7 +46,10 @@ class WebSocket(Protocol):
         ...
 
     async def keep_alive(self) -> None:
-        """Sends an unsolicited pong. Use it while no task waits in `receive`. Raises: ConnectionError."""
+        """Sends a WebSocket Pong frame, to detect a disconnected client while no task waits in `receive`.
+
+        Raises: ConnectionError.
+        """
         ...
 
     async def close(self) -> None:
@@ -124,9 +127,11 @@ class HttpRequest:
     async def websocket(self, protocol: str = "", *, is_bulk: bool = False) -> WebSocket:
         """Accepts the request as a WebSocket, with a subprotocol that it has offered. Raises: CannotUpgrade.
 
-        Set `is_bulk` for a WebSocket that may carry files. It accepts larger messages. If the client sends a
-        Close frame, the reply is delayed until the handler calls `close`. And `close` waits up to
-        LINGER_SECONDS for a slow client to read the remaining data, which would otherwise be lost.
+        Set `is_bulk` if large amounts of data, such as files, will be transferred. It has three effects:
+
+        - Larger messages are accepted.
+        - The client's Close frame is answered only when the handler calls `close`, not at once.
+        - `close` waits up to LINGER_SECONDS for a slow client to read the remaining data.
         """
         raise CannotUpgrade("a WebSocket needs HTTP/1.1")
 

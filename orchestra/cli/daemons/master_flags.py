@@ -1,9 +1,9 @@
 """The flags of `orchestra master` (a control plane server), and their conversion to MasterSettings.
 
 The other `*_flags` modules contribute groups of flags. By default the masters keep the cluster's state in an
-"embedded" store, which they replicate with Raft over their peer addresses; the alternative is an external
-etcd. The "leader" is the master that runs the controllers, and an "agent" is a node's daemon, like the
-kubelet.
+"embedded" store, which they replicate with Raft; the alternative is an external etcd. As in etcd, a "peer
+address" is where a master listens for Raft traffic. The "leader" is the master that runs the controllers, and
+an "agent" is a node's daemon, like the kubelet.
 
 In the functions here, the argument `options` has an attribute with the value of each flag, and `given_flags`
 has the names of the flags that were set explicitly.
@@ -48,7 +48,7 @@ _EMBEDDED_ONLY = (
     "backup-to",
     "watch-progress-notify-interval",
 )
-# The flags that SIGHUP can change in a running master. The other `*_flags` modules define and describe them.
+# The flags whose values a running master reloads on SIGHUP. The other `*_flags` modules define them.
 RELOADABLE = (
     "audit-level",
     "audit-log-path",
@@ -57,6 +57,7 @@ RELOADABLE = (
     "auto-reboot",
     "reboot-window",
     "rebalance-interval",
+    # The limits for each API client: requests per second, open streams, and objects that it may create.
     "caller-requests",
     "caller-streams",
     "caller-objects",
@@ -93,7 +94,7 @@ FLAGS = (
         "The peer addresses of all masters of a new cluster, this one included "
         "(m1=HOST:PORT,m2=HOST:PORT,...). Give all masters the same list.",
         type="list",
-        # With this, the file of --config may give the list as a map.
+        # In the --config file, the value may be a map: {m1: HOST:PORT} is read as m1=HOST:PORT.
         pair_separator="=",
         check=lambda words: initial_cluster(words),  # noqa: PLW0108 - it is defined below
     ),
@@ -122,9 +123,9 @@ FLAGS = (
     ),
     Flag(
         "processes",
-        "How many processes the master runs as. With 2, the controllers and the scheduler get their own; "
-        "further ones serve the API. With auto it is one process until the cluster is large, and then more "
-        "if the machine has the cores and the memory.",
+        "How many processes the master runs as. With 2, the controllers and the scheduler run in the second "
+        "process; further processes serve the API. With auto it is one process until the cluster is large, "
+        "and then more if the machine has the cores and the memory.",
         default="1",
         check=lambda text: _processes(text),  # noqa: PLW0108 - it is defined below
     ),
@@ -141,20 +142,21 @@ FLAGS = (
     *maintenance_flags.FLAGS,
     *ETCD_FLAGS,
     *security_flags.FLAGS,
-    # How long a node whose agent is lost keeps its pods before they are replaced.
+    # --node-eviction-grace: how long after losing contact with a node's agent its pods are replaced.
     NODE_EVICTION_GRACE,
-    # How long a node may have no contact with a master before it stops its pods that have the annotation
-    # `orchestra.dev/at-most-one: "true"`. Only after that are those pods replaced on other nodes.
+    # --node-lease: an agent that cannot reach any master for this long stops its StatefulSet pods. The
+    # masters wait at least as long before they replace those pods, so that no pod runs on two nodes at once.
     NODE_LEASE,
-    Flag("with-parent", "Stop when standard input is closed.", type="bool"),
+    Flag("with-parent", "Stop when standard input closes, as when the parent process exits.", type="bool"),
 )
 
 
 def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
     """Validates the flags, and returns the settings that they describe. Raises: UsageError."""
-    # The join string is what `orchestra token create` prints. This returns it parsed, or None, and sets the
-    # defaults in `options` that suit a joining master.
-    join = security_flags.apply_join_string(options, given_flags)
+    # A join string, printed by `orchestra token create`, has a token and the addresses of existing masters.
+    # If the user has given one, this call also changes defaults in `options`: for example, --name becomes the
+    # host name. Otherwise it returns None.
+    join_string = security_flags.apply_join_string(options, given_flags)
     if options.node_eviction_grace < 0:
         raise UsageError("--node-eviction-grace must not be negative")
     if options.node_lease < 1:
@@ -202,7 +204,7 @@ def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
         acme=acme_flags.acme_settings(options),
         backups=backup_flags.backup_settings(options),
         processes=_processes(options.processes),
-        # The number of nodes at which the master splits into several processes. 0 means at its start.
+        # The master starts its additional processes once the cluster has this many nodes, so with 0 at once.
         split_nodes=SPLIT_NODES if options.processes == "auto" else 0,
         history_seconds=options.history_interval,
     )
@@ -212,9 +214,9 @@ def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
         raise UsageError(
             f"--processes={settings.processes} is for the embedded store: on etcd, start more masters instead"
         )
-    settings = security_flags.with_security(settings, options, join)
-    # --virtual-ip is an IP address that one ready master at a time holds. --cluster-address is the address to
-    # put into kubeconfigs, such as that of a load balancer in front of the masters.
+    settings = security_flags.with_security(settings, options, join_string)
+    # --virtual-ip is a floating IP address, which fails over between the masters. --cluster-address is the
+    # address to put into kubeconfigs, such as that of a load balancer in front of the masters.
     return address_flags.with_addresses(settings, options.virtual_ip, options.cluster_address)
 
 

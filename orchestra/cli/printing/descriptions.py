@@ -21,19 +21,19 @@ def describe(
     `related` has the other objects that the description mentions, such as a node's pods. `events` is None if
     the user has turned them off.
     """
-    # This is the kind's strategy, or for a custom kind an object with the same interface.
-    strategy = printer_of(kind_of(obj))
+    # For a built-in kind, the printer is its strategy. A custom resource gets a generic printer.
+    printer = printer_of(kind_of(obj))
     out = Description(now_ns)
-    strategy.describe(out, obj, related)
-    if events is not None and (
-        strategy.describes_events == "always" or (strategy.describes_events == "if any" and events)
-    ):
+    printer.describe(out, obj, related)
+    # Whether this kind's description ends with an Events section: "always", "if any" (exist) or "never".
+    when = printer.describes_events
+    if events is not None and (when == "always" or (when == "if any" and events)):
         out.events(events)
     return format_description(out)
 
 
 def format_description(description: Description) -> str:
-    """Returns a description's text. Columns are aligned within each section, which is a group of lines."""
+    """Returns a description's text. Each of its sections, a list of lines, gets its own column widths."""
     # `printable` escapes the characters with which an object's content could control the terminal.
     sections = ("\n".join(map(printable, lines)) for lines in description.sections)
     return "\n".join(align(section) for section in sections if section) + "\n"

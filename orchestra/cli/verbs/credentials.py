@@ -2,12 +2,12 @@
 
 A "join token" lets a new machine join the cluster, in the role of a master (control plane server) or an agent
 (node), like a bootstrap token of kubeadm. A "join string" is such a token together with the public key of the
-cluster's certificate authority and the masters' addresses. A user's credentials are printed as a
-configuration file with one context, which that user imports.
+cluster's certificate authority and the masters' addresses. A new user's credentials are printed as a "context
+file", Orchestra's counterpart of a kubeconfig.
 
-A `Credential` is the cluster's record of a node's or user's access, or of a join token. For a join token, its
-`name` is the description. A `Session` has the options, the API client and the output of one run of a command,
-and its `warn` prints to standard error.
+A `Credential` is the cluster's record of one node, user or join token. A join token is identified by its
+`id`, and its `name` field holds the text of --description. A `Session` has the options, the API client and
+the output of one run of a command, and its `warn` prints to standard error.
 """
 
 import math
@@ -132,6 +132,7 @@ async def _create_user(session: Session) -> int:
         if (folder / "client.key").exists():
             raise OrchestraError(f"{folder}: has a client.key already: name another --certificate-dir")
     key = new_key()
+    # Every user gets a bearer token. If a public key is sent, the user also gets a client certificate.
     created = await session.client.create_user(
         name, options.groups, ttl_seconds=ttl, public_key=public_key_of(key) if folder else b""
     )
@@ -143,6 +144,7 @@ async def _create_user(session: Session) -> int:
         authorities=authorities,
         token=created.token,
     )
+    # The configuration is only printed, so it has no path.
     session.write(config_text(Config(path="", current=name, contexts={name: context})))
     if folder is not None:
         for file, data in (
@@ -150,7 +152,7 @@ async def _create_user(session: Session) -> int:
             ("client.crt", created.certificate.certificate),
             ("client.key", key),
         ):
-            # This writes the file atomically, to the real file system.
+            # This writes the file atomically. `SystemDisk` is a thin wrapper of the file system calls.
             replace_file(SystemDisk(), folder / file, data)
     if session.err.isatty():
         session.warn(
@@ -178,7 +180,8 @@ async def _revoke(subject_type: Any, session: Session) -> int:
         raise UsageError("name what to revoke: node/NAME, master/NAME, user/NAME or token/ID")
     for name in words:
         if subject_type == "token":
-            # The user may paste the ID (the public part of a token), the whole token, or the join string.
+            # The user may paste a join string, a whole token, or a token's ID (its public part). `token_id`
+            # extracts the ID from a whole token, and returns "" for any other text.
             name = token_id(parse_join_string(name).token if is_join_string(name) else name) or name
         revoked = await session.client.revoke(subject_type, name)
         session.print_line(f"{subject_type}/{name} revoked")
@@ -187,6 +190,7 @@ async def _revoke(subject_type: Any, session: Session) -> int:
             if each.type in _ROLE_BY_TOKEN_TYPE and subject_type != "token":
                 session.print_line(f"token/{each.id} revoked")
     if subject_type == "master":
+        # A master has the certificate authority's private key, and the key that encrypts the stored Secrets.
         session.print_line(
             "The certificate authority and the key for Secrets are replaced. Users must run "
             "`orchestra config refresh`. That machine has a copy of every Secret, so change their values."
@@ -210,7 +214,7 @@ _TOKEN_FLAGS = (
 _USER_FLAGS = (
     Flag("groups", "The user's groups. Members of system:masters may do everything.", type="list"),
     Flag("ttl", "How long the credentials are valid. 0 means no expiry.", type="duration"),
-    Flag("certificate-dir", "Also write ca.crt, client.crt and client.key to this folder, as for etcdctl."),
+    Flag("certificate-dir", "Also write ca.crt, client.crt and client.key, for TLS clients, to this folder."),
     _MASTER,
 )
 
@@ -243,7 +247,7 @@ COMMANDS = (
                     "NAME [options]", _USER_FLAGS, "orchestra user create ada --groups dev", _create_user),
             Command("user list", "List the users.", "[options]", (NO_HEADERS,),
                     "orchestra user list", _list_users),
-            Command("user revoke", "Revoke users' credentials, and close their open calls.", "NAME...", (),
+            Command("user revoke", "Revoke users' credentials, and end their open requests.", "NAME...", (),
                     "orchestra user revoke ada", partial(_revoke, "user")),
         ),
     ),

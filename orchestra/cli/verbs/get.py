@@ -1,8 +1,10 @@
 """Implements `orchestra get`, which prints and watches objects, like `kubectl get`.
 
-The server stores each kind in one API version. A "view" is another version of a stored kind, such as
-`hpa.v1.autoscaling`, and this module converts to it. A workload is "asleep", and has the annotation ASLEEP,
-if it was scaled to zero for being idle, until the next connection wakes it.
+The server stores each kind in one API version. If the user asks for another version, as with
+`hpa.v1.autoscaling`, this module converts the objects with a "view", the converter for that version.
+
+Unlike Kubernetes, Orchestra can scale an idle workload to zero, and scale it up again when a client connects
+to its Service. Meanwhile the workload is "asleep", and has the annotation ASLEEP.
 
 A Session has the parsed command line, the API client and the output streams of one run of a command. A
 Selection is what the arguments name: its `kinds`, and as `targets` the (kind, name) of each named object.
@@ -37,6 +39,8 @@ if TYPE_CHECKING:
 
 # The hint about sleeping workloads names at most this many.
 _SLEEPING_NAMES_MAX: Final = 5
+# The most arguments that `_is_short_read` accepts. Without asyncio, the requests run one after another.
+_SHORT_READ_ARGUMENTS_MAX: Final = 4
 
 
 def _table_options(
@@ -103,15 +107,14 @@ def _print_tables(
 
 
 def _print_sleeping_hint(session: Session, objects: Sequence[ApiObject]) -> None:
-    """Names the sleeping workloads on standard error.
+    """Names the sleeping workloads on standard error, unless --quiet is given.
 
     The table cannot show that they are asleep, because scripts expect kubectl's columns. There they look like
     any workload with 0 replicas.
     """
     from orchestra.objects.validation.workload.scale_to_zero import SCALE_TO_ZERO_KINDS
 
-    # SCALE_TO_ZERO_KINDS are the kinds that can be scaled to zero when idle. `waking_replicas` is the number
-    # of replicas that a sleeping workload gets when it wakes.
+    # `waking_replicas` is the number of replicas to restore on waking, or 0 if the workload is not asleep.
     names = [
         f"{kind_of(obj).kind.lower()}/{obj.metadata.name}"
         for obj in objects
@@ -146,15 +149,16 @@ async def _get(session: Session) -> int:
             options.field_selector = view.stored_selector(options.field_selector)
     if options.watch or options.watch_only:
         return await _watch(session, output, selection)
-    # Object names are optional (`get pods`), and custom resources are allowed. `found.failures` has the
-    # errors for missing objects and for manifests that cannot be parsed. `found.as_list` means that the
-    # command line has asked for a list, so that even a single object is printed as one.
+    # `need_names=False` allows a kind without object names (`get pods`), and `custom` allows custom
+    # resources. `found.failures` has the errors for missing objects and for manifests that cannot be parsed.
+    # `found.as_list` means that even a single object is to be printed as a list.
     found = await find(session, need_names=False, custom=True)
     if options.ignore_not_found:
         found.ignore_missing()
     if output.is_table:
         kinds = selection.kinds or tuple(dict.fromkeys(map(kind_of, found.objects)))
-        _print_tables(session, output, found, kinds, selection.has_several_kinds or len(kinds) > 1)
+        # Names get their kind as a prefix if the arguments ask for several kinds, as `get all` does.
+        _print_tables(session, output, found, kinds, with_kind=selection.has_several_kinds or len(kinds) > 1)
     elif found.objects or (found.as_list and not selection.targets):
         objects = _sorted_by(options.sort_by, _in_requested_versions(session, output, found.objects))
         output.write(session.out, objects, as_list=found.as_list)
@@ -166,7 +170,7 @@ def _is_short_read(session: Session) -> bool:
     """Whether the command makes so few requests that it can run without asyncio, which is slow to import."""
     options = session.options
     streams = options.watch or options.watch_only or options.raw
-    return not (streams or filenames(session) or len(session.arguments) > 4)
+    return not (streams or filenames(session) or len(session.arguments) > _SHORT_READ_ARGUMENTS_MAX)
 
 
 async def _watch_events(
@@ -245,8 +249,9 @@ async def _watch(session: Session, output: OutputFormat, selection: Selection) -
                 revision = int(fetched_version or 0)
                 initial = [obj]
             else:
-                # The watch has expired because the object's last change is older than the server's history.
-                # A watch without a revision starts now, with an event that repeats the object.
+                # The last watch failed with Expired, and the object has not changed, so a watch from its
+                # resourceVersion would fail again. Without a revision, the watch starts at the present, with
+                # an ADDED event for the object, which is skipped below.
                 revision = None
                 initial = []
         else:
@@ -290,7 +295,7 @@ COMMANDS = (
             SELECTOR,
             OUTPUT,
             NO_HEADERS,
-            MANAGED_FIELDS,
+            MANAGED_FIELDS,  # The flag --show-managed-fields.
             Flag("ignore-not-found", "Do not fail if an object does not exist.", type="bool"),
             Flag("label-columns", "Labels to show as columns.", "L", type="list"),
             Flag("output-watch-events", "With -w, show the type of each event.", type="bool"),

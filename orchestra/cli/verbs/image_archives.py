@@ -1,9 +1,9 @@
 """Implements `orchestra image save` and `image load`, which carry images to clusters without internet access.
 
-`_save` writes images into a tar archive, and `_load` pushes the images of such an archive to the registry
-that the masters (control plane servers) run. `open_registry_access` opens the connections to that registry
-and to others, together with a temporary folder for blobs (`workspace`). It prints progress messages with the
-function that it is given, here `session.warn`. `image.py` registers the commands.
+In Orchestra, the masters (control plane servers) have a built-in image registry. `_save` writes images into a
+tar archive, and `_load` pushes the images of such an archive to that registry. `open_registry_access` opens
+the connections to that registry and to others, together with a temporary folder for blobs (`workspace`).
+`session.warn` prints to standard error. `image.py` registers the commands.
 """
 
 import contextlib
@@ -37,8 +37,10 @@ async def _save(session: Session) -> int:
         with _open_replacement(file_to_replace(path)) as file:
             images = []
             for name in names:
-                # `source` is the name under which the image was found. It has no host if the masters have it.
+                # `find` tries the masters' registry first, unless the name has a registry host. `source` is
+                # the image's reference, with an empty host if it was found in the masters' registry.
                 source, image = await registries.find(name, platforms)
+                # Selecting platforms changes an image's digest, so it no longer matches a NAME@DIGEST.
                 if name.digest not in ("", image.descriptor.digest):
                     raise UsageError(
                         f"the digest of {name} covers all of its platforms: leave --platform out"
@@ -75,7 +77,7 @@ def _open_replacement(path: Path) -> Iterator[IO[bytes]]:
 
 
 async def _load(session: Session) -> int:
-    """Pushes the named images of an archive to the masters' registry."""
+    """Pushes the images of an archive to the masters' registry, except those that have no name in it."""
     file_name = session.single_argument("file")
     from orchestra.cli.images.registry_access import name_in_masters_registry, open_registry_access
     from orchestra.images.building.archives import read_archive
@@ -92,8 +94,8 @@ async def _load(session: Session) -> int:
                 f"warning: left out, since they have no name: {len(found) - len(named)} of the images"
             )
         for archive_name, image in named:
-            # Nodes ask the masters only for images whose names have no registry host. So quay.io/team/web is
-            # stored as quay-io/team/web, and docker.io/library/nginx as nginx.
+            # A node pulls quay.io/team/web from quay.io, and never from the masters. So the image is stored
+            # under a name without a host: quay-io/team/web, or nginx for docker.io/library/nginx.
             digest = image.descriptor.digest if archive_name.digest else ""
             name = name_in_masters_registry(archive_name)._replace(digest=digest)
             transfer_summary = await registries.send(image, name)

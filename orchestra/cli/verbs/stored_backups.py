@@ -1,9 +1,9 @@
 """Lists and downloads scheduled backups, for the commands that inspect them or restore a cluster from them.
 
 With --backup-to, the masters (control plane servers) regularly write backups to a "location": a folder, or a
-folder in an S3-compatible bucket. A `BackupDestination` is an opened location. Each backup's file name has
-the time when it was taken and a "series" ID, which tells the backups of different clusters apart, and ends
-with SUFFIX. `backups_among` takes the sizes of files by their names, and returns the backups, oldest first.
+folder in an S3-compatible bucket. A `BackupDestination` is an opened location. A backup's file is named
+orchestra-SERIES-TIME.snapshot, where SERIES identifies the cluster and ".snapshot" is the constant SUFFIX.
+`backups_among` takes a map from file names to sizes, and returns the backups among those files, oldest first.
 
 A `Session` has one command's arguments, its parsed flags (`options`) and its output. `location_of` parses the
 text of a location, and takes the settings for S3 from those flags.
@@ -54,10 +54,11 @@ async def print_backups(session: Session, output_format: str) -> None:
 async def local_backup(
     session: Session, *, must_be_named: bool = False, text: str = ""
 ) -> AsyncIterator[Path]:
-    """Yields the path of a local file with the backup that `text`, or else the command's argument, names.
+    """Yields the path of a local file with the backup that the user has specified.
 
-    A backup in S3 is downloaded, and deleted again after the block. A folder stands for its newest backup,
-    unless `must_be_named` forbids that because several masters have to restore the very same backup.
+    `text` is a path or an s3:// URL, by default the command's argument. A backup in S3 is downloaded, and
+    deleted again after the block. A folder stands for its newest backup, or with `must_be_named` is an error.
+    That option is for restoring several masters, each of which might otherwise pick a different backup.
     """
     if not text and len(session.arguments) != 1:
         raise UsageError("exactly one FILE is required, or a folder of scheduled backups")
@@ -103,7 +104,10 @@ async def _newest_backup_name(storage: BackupDestination, location_text: str) ->
 
 
 def refuse_keys_among_backups(key_file: Path) -> None:
-    """Raises OrchestraError if the file of encryption keys would be stored beside the backups it decrypts."""
+    """Raises OrchestraError if the folder of `key_file` contains backups.
+
+    `key_file` is where the user wants to export the keys that decrypt the cluster's backups.
+    """
     # Only the files' names matter here, so their sizes are given as 0.
     if backups_among({path.name: 0 for path in key_file.parent.glob(f"*{SUFFIX}")}):
         raise OrchestraError(f"{key_file.parent}: holds backups, which the keys open: name another folder")

@@ -50,7 +50,7 @@ class Binder:
         self._objects = objects
         self._cache = cache
         self._preemptor = preemptor
-        # Tracks the nodes' disk space for new volumes.
+        # The scheduler's account of the disk space that is free for provisioning PersistentVolumes.
         self._space = space
         self._recorder = recorder
         self._clock = clock
@@ -69,11 +69,11 @@ class Binder:
         except ApiError as error:
             log.warning("binding failed, retrying", pod=key, node=node, error=error)
             self._unassume(pod, key, error)
-            if error.is_from_review:
-                # An admission webhook or policy ("review") has denied the binding.
+            is_from_webhook_or_policy = error.is_from_review
+            if is_from_webhook_or_policy:
                 self._recorder.record(pod, "Warning", "FailedScheduling", f"Binding rejected: {error}")
         else:
-            # The pod leaves the queue only now, so that a crash during the write does not lose it.
+            # The pod leaves the queue only now, so that it is still queued if the write raises an exception.
             if self._cache.uids.get(key) == pod.metadata.uid:
                 self._cache.queue.remove(key)
             message = f"Successfully assigned {key} to {node}"
@@ -81,8 +81,8 @@ class Binder:
 
     def _unassume(self, pod: core.Pod, key: str, error: ApiError) -> None:
         self._cache.assumed.discard(pod.metadata.uid)
-        # A denial by admission is definite. After any other error, this attempt or an earlier one may have
-        # bound the pod, so its resources stay reserved.
+        # If an admission webhook or policy has refused the binding, the pod is certainly not bound. After any
+        # other error, this attempt or an earlier one may have bound it, so its resources stay reserved.
         if error.is_from_review:
             self._cache.release(pod.metadata.uid)
         # With `unschedulable=False`, the pod is retried when its back-off ends, even if nothing has changed.
@@ -104,7 +104,7 @@ class Binder:
             elif node is None:
                 await self._report_unschedulable(pod, needs.obstacle)
             else:
-                # This message is set if a claim will have to wait for an external provisioner.
+                # The message names a claim that will wait for an external provisioner, such as a CSI driver.
                 if needs.provisioner_message:
                     self._recorder.record(pod, "Normal", "WaitForVolume", needs.provisioner_message)
                 await asyncio.gather(*(self._select_node(name_of(pod), each, node) for each in needs.unbound))
@@ -112,8 +112,8 @@ class Binder:
             self._cache.preparing.discard(pod.metadata.uid)
 
     async def _preempt(self, pod: core.Pod, preemption: Preemption, obstacle: str) -> None:
-        # A "harmless" victim without a node is a pod for which the scheduler has only reserved resources on
-        # this node. There is nothing to evict, so those resources are just freed.
+        # `is_harmless` marks the victims that need no eviction: terminating pods, and pods that are not
+        # bound yet but have resources reserved on this node. The latter give up their reservation here.
         for victim in preemption.victims:
             if victim.is_harmless and not victim.pod.spec.nodeName:
                 self._cache.release(victim.pod.metadata.uid)

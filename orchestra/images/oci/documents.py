@@ -1,4 +1,4 @@
-"""Reads the JSON documents of images, such as manifests and configs, and of registries.
+"""Reads JSON documents that concern container images, such as manifests, configs and registry responses.
 
 The documents are untrusted, so every size and type is checked. A member is a key of a JSON object with its
 value, as in RFC 8259.
@@ -30,7 +30,7 @@ def load_object(data: bytes, what: str, bytes_max: int) -> dict[str, Any]:
 def member(document: Mapping[str, Any], key: str, kind: type[T]) -> T:
     """Returns a member of a JSON object, after checking its type.
 
-    As in Go, a member that is absent or null gives the type's zero value.
+    A member that is absent or null gives the type's empty value, such as "", 0 or [].
 
     Raises: FormatError.
     """

@@ -1,13 +1,15 @@
 """The link: remote procedure calls in both directions between a master's parent process and one child.
 
-A master may run as several processes. The parent then keeps the key-value store, and its children, which
-serve the API or run the controllers, read and write the store through their links.
+A master (a control plane server) may run as several processes. The parent then keeps the key-value store. Its
+children, which serve the API or run the controllers, read and write the store through their links.
 
 A link runs over a socket pair that only its two processes hold, so it needs no credentials and can carry
 pickled values. All messages of one event loop iteration are sent as one frame, with one pickle and one system
-call. A frame is an 8-byte length, followed by the pickled pair (trailer, list of messages).
+call. A frame is an 8-byte length, followed by the pickled pair (trailer, list of messages). The trailer is an
+optional value that accompanies every frame, such as the store's current revision.
 
-Methods are called by name, so a renamed method of a service must be renamed in its callers' strings too.
+Each side has a "service", the object whose methods the peer may call. Methods are called by name, so a
+renamed method must be renamed in its callers' strings too.
 """
 
 import asyncio
@@ -60,7 +62,10 @@ _REDUCERS: Final = {
 
 
 class LinkStream:
-    """An async iterator over the items of a generator in the peer, which stays at most one item ahead."""
+    """An async iterator over the items of a generator that runs in the peer.
+
+    The peer sends the next item only after the previous one has been read here.
+    """
 
     def __init__(self, link: "ProcessLink", id_: int) -> None:
         self.id = id_
@@ -118,9 +123,8 @@ class ProcessLink(asyncio.Protocol):
 
     def __init__(self, service: object = None) -> None:
         self.service = service
-        # Each frame carries a trailer: what `make_trailer` returns when the frame is sent. Unless that is
-        # None, the peer passes it to `on_trailer` after the frame's messages. `linked_store.py` uses it to
-        # send the store's current revision.
+        # The owner of the link may replace these two. `make_trailer` returns the trailer of a frame that is
+        # being sent. `on_trailer` gets a received frame's trailer, unless that is None, after its messages.
         self.make_trailer: Callable[[], Any] = lambda: None
         self.on_trailer: Callable[[Any], None] = lambda trailer: None
         self.lost = asyncio.Event()
@@ -201,7 +205,8 @@ class ProcessLink(asyncio.Protocol):
         try:
             pickler.dump((self.make_trailer(), messages))
         except Exception:
-            # Callers would wait for these messages forever. Dropping the link restarts the child process.
+            # Callers would wait for these messages forever, so break the link. The child process then exits,
+            # and the parent starts a new one.
             self._transport.abort()
             raise
         size = frame.tell() - _LENGTH.size
@@ -258,8 +263,9 @@ class ProcessLink(asyncio.Protocol):
             self._loop.call_soon(getattr(self.service, value), *arguments)
         elif kind == _CANCEL:
             if (task := self._serving.get(id_)) is not None:
-                # Deferred, so that the task starts first. A write that was sent before its cancellation is
-                # then still submitted to the store, as it would be in a single process.
+                # Deferred, because a task that is cancelled before it has started never runs. If a caller
+                # requests a store write and cancels it at once, the write must still be submitted, as it is
+                # when caller and store are in one process.
                 self._loop.call_soon(task.cancel)
         else:
             # _FAILED. Bypass the constructor, whose parameters may differ from the exception's `args`.

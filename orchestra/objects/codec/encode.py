@@ -1,8 +1,8 @@
 """Encodes protobuf messages as Kubernetes' JSON values (dictionaries, lists and scalars).
 
 `served_json` gives what the REST API serves, and `to_json` a shorter form for the command line and for
-patches. A `Schema` (see `schema.py`) describes the JSON fields of a message type, and a `Shape` is the JSON
-form of one value. An encoder is built once for each message type and form, and is cached.
+patches. A `Schema` (see `schema.py`) describes the JSON fields of a message type. A `Shape` is the type of
+one value, such as STRING, TIME or QUANTITY. Encoders are cached.
 """
 
 from base64 import b64encode
@@ -25,12 +25,15 @@ from orchestra.objects.times import format_duration, format_micros, format_secon
 
 # Converts a field's protobuf value to JSON. None means that the value needs no conversion.
 _Convert: TypeAlias = Callable[[Any], Any] | None
-# Which fields the JSON has: those that are set, the required ones too, or those that Kubernetes writes.
+# A "form" decides which fields the JSON has:
+# - "set": the fields that are set in the message.
+# - "required": those, and also the unset fields that Kubernetes' OpenAPI schema requires.
+# - "served": exactly the fields that kube-apiserver would write.
 _Form: TypeAlias = Literal["set", "required", "served"]
-# The only field whose items Kubernetes writes with their apiVersion and kind.
+# A StatefulSet's field. Unlike other nested objects, Kubernetes writes its items with apiVersion and kind.
 FIELD_WITH_TYPE_META = "volumeClaimTemplates"
-# Serializes a JSON value to text without spaces, as the API sends it. In a worker thread, `large_json` lets
-# other threads run while it writes a large value.
+# Serializes a JSON value to text without spaces, as the API sends it. Unlike `json.dumps`, it does not hold
+# the GIL for a whole large document when it is called in a worker thread.
 compact = large_json.encoder(ensure_ascii=False)
 
 
@@ -83,8 +86,9 @@ class _CustomObjectEncoder(_Encoder):
     __slots__ = ()
 
     def encode(self, message: Any) -> dict[str, Any]:
-        # Field 1 is the metadata, and the last element of its entry is the conversion.
-        return {"metadata": self.fields[1][3](message.metadata), **content_of(message)}  # type: ignore[misc]
+        # The metadata has the protobuf field number 1.
+        _, _, _, convert_metadata = self.fields[1]
+        return {"metadata": convert_metadata(message.metadata), **content_of(message)}  # type: ignore[misc]
 
 
 def to_json(obj: Message, *, fill_required: bool = True) -> dict[str, Any]:
@@ -99,9 +103,9 @@ def to_json(obj: Message, *, fill_required: bool = True) -> dict[str, Any]:
 def served_json(obj: Message) -> dict[str, Any]:
     """Like to_json(), but with exactly the fields that Kubernetes' API server writes.
 
-    The result has `resources: {}` and `lastProbeTime: null`, and no `workingDir: ""`. There is one
-    difference: an empty required list is [] and not null, because Kubernetes' Python client would reject
-    null.
+    For example, the result has `resources: {}` and `lastProbeTime: null`, and no `workingDir: ""`. It differs
+    from Kubernetes in one way: an empty required list is [] and not null, because Kubernetes' Python client
+    would reject null.
     """
     return _encoder_of(schema_of(type(obj)), "served").encode(obj)
 
@@ -118,7 +122,7 @@ def served_zero(field: Field) -> Any:
 
 
 def value_to_json(shape: Shape, value: Any) -> Any:
-    """Converts one value of a scalar field, for selectors and printers."""
+    """Converts one value of a scalar field to JSON, for example a time to its RFC 3339 text."""
     convert = _CONVERTERS.get(shape)
     return value if convert is None else convert(value)
 
@@ -134,11 +138,13 @@ def _new_encoder(key: tuple[Schema, _Form]) -> _Encoder:
 def _initialize_encoder(key: tuple[Schema, _Form], encoder: _Encoder) -> None:
     schema, form = key
     served = form == "served"
-    # `direct` has the message's own protobuf fields, in which an inlined sub-message is one field.
+    # `schema.direct` maps protobuf field numbers to fields. Iterating over `schema` yields the JSON fields
+    # instead. The two differ where a sub-message is inlined, like an embedded struct in Go.
     for number, field in schema.direct.items():
-        # `plain` means that Kubernetes' Go struct has the field as a value and not as a pointer, so that
-        # `omitempty` drops 0, "" and false. `always_written` means that Kubernetes writes it even when unset.
-        omits_zero = served and field.plain and not field.always_written
+        # In Kubernetes' Go structs, `omitempty` drops 0, "" and false, unless the field is a pointer.
+        # `always_written` marks the fields that Kubernetes writes even when they are unset.
+        is_go_pointer = not field.plain
+        omits_zero = served and not is_go_pointer and not field.always_written
         encoder.fields[number] = (field.name, field.inline, omits_zero, _converter(field, form))
     encoder.order = tuple(schema.by_name)
     encoder.unset_values = tuple(
@@ -148,7 +154,8 @@ def _initialize_encoder(key: tuple[Schema, _Form], encoder: _Encoder) -> None:
     )
 
 
-# Creation has two steps, so that the encoder of a recursive message type can refer to itself.
+# A cache that builds a missing encoder with these two functions. The encoder can already be looked up during
+# the second, so that the encoder of a recursive message type can refer to itself.
 _encoders = RecursiveMemo(_new_encoder, _initialize_encoder)
 
 
@@ -180,7 +187,8 @@ def _item_converter(field: Field, form: _Form) -> _Convert:
 
 def _zero_factory(field: Field, form: _Form) -> Callable[[], Any]:
     """Returns a function that creates the JSON value of an unset field."""
-    if not field.plain and not field.required:
+    is_go_pointer = not field.plain
+    if is_go_pointer and not field.required:
         return _nothing
     if field.is_map:
         return dict

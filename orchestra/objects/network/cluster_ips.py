@@ -26,8 +26,8 @@ _MANAGED_BY: Final = "ipallocator.k8s.io"
 def addresses_of(service: core.Service | None) -> list[str]:
     """Returns the Service's cluster IPs in canonical form, which is the name of their IPAddress objects.
 
-    Orchestra 0.3.0 stored clusterIPs without validation, so this skips invalid addresses, and keeps only the
-    first address of each IP family. HEADLESS is the clusterIP "None".
+    Services that an old release (0.3.0) has stored may have unvalidated clusterIPs. So this skips invalid
+    addresses, and keeps only the first address of each IP family. HEADLESS is the clusterIP "None".
     """
     if service is None or service.spec.type == "ExternalName" or service.spec.clusterIP == HEADLESS:
         return []
@@ -55,8 +55,9 @@ def is_complete(service: core.Service) -> bool:
 def set_families(errors: FieldErrors, service: core.Service, networks: Sequence[Network]) -> None:
     """Fills in the Service's ipFamilyPolicy and ipFamilies, in place.
 
-    `networks` are the cluster's service ranges. A family without such a range is left out, and is reported
-    to `errors` unless the policy is PreferDualStack.
+    `networks` are the CIDRs from which cluster IPs are allocated. A family is available if it has such a
+    CIDR, or if the Service already has a cluster IP of it. Any other family is left out, and is reported to
+    `errors` unless the policy is PreferDualStack.
     """
     spec = service.spec
     address_families = [family_of(address) for address in addresses_of(service)]
@@ -97,10 +98,10 @@ def why_address_forbidden(service: core.Service, address: str, ranges: ClusterRa
 
 
 def allocation_bands(network: Network) -> tuple[range, range]:
-    """Divides a service range into its dynamic band and its static band, as offsets from its first address.
+    """Divides a service CIDR into two bands, and returns them as ranges of offsets from its first address.
 
-    Automatic allocation uses the dynamic band first, so that the static band stays free for manifests that
-    specify a cluster IP. The sizes are from Kubernetes KEP-3070.
+    Automatic allocation uses the upper ("dynamic") band first, so that the lower ("static") band stays free
+    for manifests that specify a cluster IP. The result is (dynamic, static). The sizes are from KEP-3070.
     """
     size = network.num_addresses
     static_size = min(max(16, size // 16), 256) if size > 16 else 0

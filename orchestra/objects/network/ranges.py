@@ -31,15 +31,15 @@ Network = IPv4Network | IPv6Network
 # An inclusive range of addresses: the first and the last.
 Span = tuple[Address, Address]
 
-# The name of the default ServiceCIDR, and of the masters' own Service in the namespace `default`.
+# The name of the default ServiceCIDR, and of the API server's Service in the namespace `default`.
 KUBERNETES: Final = "kubernetes"
 # Annotations of the default ServiceCIDR. `ClusterRanges` describes the values of the first four.
 POD_CIDRS: Final = "orchestra.dev/pod-cidrs"
 POD_CIDR_LIMITS: Final = "orchestra.dev/pod-cidr-limits"
 DOMAIN: Final = "orchestra.dev/cluster-domain"
 POOL: Final = "orchestra.dev/load-balancer-pool"
-# The addresses that the load balancer pool had before it was changed. They stay here until no Service uses
-# them, so that they can be distinguished from addresses that another load balancer controller has assigned.
+# The previous values of POOL, kept while Services still have addresses from them. Without it, such an address
+# would look as if another load balancer controller, such as MetalLB, had assigned it.
 FORMER_POOL: Final = "orchestra.dev/former-load-balancer-pool"
 
 # The shortest and the longest allowed prefix length, by IP version.
@@ -65,7 +65,7 @@ class ClusterRanges:
     """The cluster's address ranges and DNS domain.
 
     It holds either the stored settings, which all masters share, or the settings that one master's flags
-    request. In the second case, an empty field means that the master accepts any value.
+    request. In the second case, a field is empty if its flag was not given.
     """
 
     # The pods and the Services each have one range for each IP family, the primary family first.
@@ -74,7 +74,7 @@ class ClusterRanges:
     domain: str = ""
     # The addresses for LoadBalancer Services, in the syntax of `parse_pool`.
     pool: str = ""
-    # A pod range that runs out of addresses doubles in size, as long as it stays within one of these ranges.
+    # Orchestra doubles a range in `pods` when it runs out of addresses, but not beyond these enclosing CIDRs.
     pod_limits: tuple[Network, ...] = ()
 
     @property
@@ -153,6 +153,7 @@ def _parse_cidrs(words: Sequence[str], prefixes: dict[int, tuple[int, int]]) -> 
 
 
 def _parse_cidr(word: str) -> Network:
+    # "%" would begin an IPv6 zone, as in fe80::%eth0.
     if "%" in word or cidr_problem(word):
         raise ValueError(f'"{word[:64]}" is not a range such as 10.244.0.0/16 or fd00:10:244::/56')
     found = ip_network(word, strict=False)
@@ -182,8 +183,9 @@ def _parse_span(word: str) -> Span:
         block = _parse_cidr(word)
         first = block[0]
         last = block[-1]
-        # A pool such as 192.168.1.240/28 is normally part of a larger subnet, so its first and last address
-        # are usable. They are left out only if they end like a network address (.0) or a broadcast (.255).
+        # A pool such as 192.168.1.240/28 is normally cut from a larger subnet, so its first and last address
+        # are ordinary host addresses. They are left out only if they look like a subnet's own address (ending
+        # in .0, or in two zero bytes for IPv6) or like an IPv4 broadcast address (ending in .255).
         if block.num_addresses > 2 and first.packed[-1] == 0 and (block.version == 4 or not first.packed[-2]):
             first += 1
         if block.num_addresses > 2 and last.packed[-1] == 0xFF and block.version == 4:

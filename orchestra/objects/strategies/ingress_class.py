@@ -41,11 +41,14 @@ class IngressClassStrategy(Strategy[networking.IngressClass]):
             return
         parameters = obj.spec.parameters
         path = "spec.parameters"
+        # This checks the fields apiGroup, kind and name.
         validate_object_reference(errors, parameters, path)
         check_supported(errors, f"{path}.scope", parameters.scope, ("Cluster", "Namespace"))
         why = f"`parameters.scope` is set to '{parameters.scope}'"
         if parameters.scope == "Namespace":
-            errors.check_required(f"{path}.namespace", parameters.namespace, names.dns_label, why)
+            errors.check_required(
+                f"{path}.namespace", parameters.namespace, check=names.dns_label, detail=why
+            )
         elif parameters.scope == "Cluster" and parameters.HasField("namespace"):
             errors.forbidden(f"{path}.namespace", why)
 
@@ -74,5 +77,5 @@ class IngressClassStrategy(Strategy[networking.IngressClass]):
             out.field("Name", reference.name, level=1)
 
 
-# The API server imports a kind's module when it is first needed, and reads this name.
+# `strategy.py` imports this module on demand, and finds the strategy through this variable.
 STRATEGY = IngressClassStrategy()

@@ -2,9 +2,6 @@
 
 A PodDisruptionBudget limits how many of the selected pods may be evicted at a time. `strategy.py` documents
 each attribute and hook of the base class, and finds this strategy through the variable `STRATEGY` below.
-
-A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes, such as
-those through the gRPC API, just get a warning, because Orchestra 0.4.0 accepted such objects.
 """
 
 from collections.abc import Sequence
@@ -62,6 +59,7 @@ class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
     """The strategy for PodDisruptionBudgets."""
 
     update_requires_resource_version = True
+    # A name may be any text that is valid as one segment of a URL path.
     name_syntax = "path_segment"
     columns = ("NAME", "MIN AVAILABLE", "MAX UNAVAILABLE", "ALLOWED DISRUPTIONS", "AGE")
     docs = DOCS
@@ -76,8 +74,9 @@ class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
             )
         for field, value in bounds.items():
             if not intstr.is_string(value):
-                errors.at_least(f"spec.{field}", value.intVal, 0)
+                errors.at_least(f"spec.{field}", value.intVal, minimum=0)
                 continue
+            # This is 25 for "25%", and None for a string of any other form.
             percent = intstr.percent(value)
             if percent is None or percent > 100:
                 errors.invalid(f"spec.{field}", value.strVal, "must be a number, or a percentage up to 100%")
@@ -90,8 +89,10 @@ class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
         self, errors: FieldErrors, new: policy.PodDisruptionBudget, old: policy.PodDisruptionBudget
     ) -> None:
         for field in _COUNT_TITLES:
-            errors.at_least(f"status.{field}", getattr(new.status, field), 0)
+            errors.at_least(f"status.{field}", getattr(new.status, field), minimum=0)
         if new.status.conditions != old.status.conditions:
+            # Errors in `errors.lenient` fail a write through Kubernetes' REST API. Orchestra also has a gRPC
+            # API, where by default they are only warnings, so that older programs keep working.
             validate_conditions(errors.lenient, new.status.conditions, "status.conditions")
 
     def table_row(self, obj: policy.PodDisruptionBudget, now_ns: int) -> list[str]:
@@ -102,6 +103,7 @@ class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
     def describe(
         self, out: Description, obj: policy.PodDisruptionBudget, related: Sequence[ApiObject]
     ) -> None:
+        """Writes the text of the `describe` command. It shows no other objects, so `related` is unused."""
         out.name_and_namespace(obj.metadata)
         for field, value in _bounds(obj).items():
             out.field(_BOUND_TITLES[field], str(intstr.value_of(value)))

@@ -1,7 +1,7 @@
 """Reads and writes ControllerRevisions, which hold the template history of StatefulSets and DaemonSets.
 
-A ControllerRevision holds a pod template as a strategic merge patch of its owner, as kubectl expects it. The
-controllers of these kinds and the `rollout` commands use this module.
+A ControllerRevision's data is a strategic merge patch that restores the workload's pod template, as kubectl
+expects. The controllers of these kinds and the `rollout` commands use this module.
 """
 
 import json
@@ -22,9 +22,10 @@ _ESCAPED_BY_GO: Final = {code: f"\\u{code:04x}" for code in map(ord, "<>&\u2028\
 def revision_data(template: core.PodTemplateSpec) -> meta.RawExtension:
     """Returns the data of the revision that holds a template.
 
-    It has the very bytes that Go would write, because kubectl finds a workload's revision by comparing them.
+    The bytes must equal those that Kubernetes' Go code produces. kubectl encodes a workload's template
+    itself, and finds the matching revision by comparing the bytes.
     """
-    # `served_json` gives exactly the fields that Kubernetes' API server would write.
+    # `served_json` converts a message to a dictionary, and omits the same empty fields as kube-apiserver.
     patch = {"spec": {"template": {"$patch": "replace", **served_json(template)}}}
     text = json.dumps(patch, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
     return meta.RawExtension(raw=text.translate(_ESCAPED_BY_GO).encode())

@@ -1,6 +1,7 @@
-"""Supervises the background tasks of a member of the store's Raft group, such as its Raft loop.
+"""Supervises the background tasks of one member (replica) of the Raft-replicated key-value store.
 
-`Member` creates one MemberTasks. No task is restarted: if any of them raises, the whole member fails.
+The class `Member`, which implements a replica, runs its tasks through one MemberTasks. No task is restarted:
+an exception in any of them is fatal for the replica.
 """
 
 import asyncio

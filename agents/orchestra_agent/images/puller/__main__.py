@@ -16,8 +16,8 @@ def main() -> None:
     root = Path(sys.argv[1])
     # Garbage collection during the imports would only slow down the start.
     gc.disable()
-    # Importing aiohttp loads the system's CA certificates, which takes 50 ms. An empty file avoids that. Our
-    # registry client loads the certificates itself when it needs them.
+    # Importing aiohttp loads the system's CA certificates, which takes 50 ms. Pointing SSL_CERT_FILE at
+    # /dev/null during the import avoids that. Our registry client loads the certificates when it needs them.
     ca_file = os.environ.get("SSL_CERT_FILE")
     os.environ["SSL_CERT_FILE"] = os.devnull
     from orchestra_agent.images.puller.jobs import JobRunner
@@ -27,10 +27,10 @@ def main() -> None:
         os.environ["SSL_CERT_FILE"] = ca_file
     gc.freeze()
     gc.enable()
-    # The lock on the directory waits for the previous puller, which may still be exiting.
+    # Only one puller may use the directory. This blocks while the previous puller process is still exiting.
     fcntl.flock(os.open(root, os.O_DIRECTORY), fcntl.LOCK_EX)
     asyncio.new_event_loop().run_until_complete(JobRunner(root).serve())
-    # Exit without waiting for the threads. The image store is designed to survive a kill at any moment.
+    # Do not wait for threads that are unpacking layers. The image store survives a kill at any moment.
     os._exit(0)
 
 

@@ -1,9 +1,11 @@
 """The raw sockets with which a node announces LoadBalancer addresses on one Ethernet interface (*link*).
 
-The link's *speaker* (`speaker.py`, named as in MetalLB) uses them to answer ARP and NDP, and to exchange
-*advertisements*, by which the node agents elect the node that *holds* each address, and so answers for it. A
-*sibling* is another agent on the same machine. `Blocks` is a set of addresses: it maps a prefix (an address
-without its last byte) to a bitmap, in which bit N stands for the address whose last byte is N.
+`speaker.py` uses them to answer ARP and NDP, like MetalLB's speaker. The node agents on a link elect one node
+to *hold* each address, which means to answer for it. For that election they broadcast *advertisements*, which
+list the addresses that the sender holds. Several agents may run on one machine, and are then *siblings*.
+
+The type `Blocks` is a set of IP addresses. It maps a prefix (an address without its last byte) to a bitmap,
+in which bit N stands for the address whose last byte is N.
 
 These are packet sockets, so no IP firewall interferes. Source: packet(7).
 """
@@ -27,8 +29,8 @@ from orchestra_agent.network.load_balancer.election import PING_BLOCKS, Advertis
 # of the next advertisement.
 _READS_MAX: Final = 16
 _FRAME_BYTES: Final = 1500
-# These errors mean that the interface is busy, down or gone. They can be ignored, because every frame is sent
-# again later, and `announcer.py`, which starts the speakers, watches for changes of interfaces.
+# These errors mean that the interface is busy, down or gone. They are treated like a lost frame, which the
+# election, ARP and NDP all tolerate.
 _TRANSIENT_ERRORS: Final = (errno.EAGAIN, errno.ENOBUFS, errno.ENETDOWN, errno.ENXIO, errno.ENODEV)
 _RTM_GETSTATS = 94
 _IFLA_STATS_LINK_64 = 1
@@ -46,11 +48,12 @@ _ONLY_SOLICITATIONS: Final = (
 
 
 class LinkSockets:
-    """The sockets that a speaker uses on one link. No method blocks, and all raise OSError."""
+    """The sockets for one link. No method blocks, and each may raise OSError."""
 
     def __init__(self, link: Link) -> None:
         self._link = link
         with ExitStack() as stack:
+            # Receives the advertisements of other machines, and sends all frames.
             self._peers = _open(stack, link.name, advertisements.ETHER_TYPE)
             # A machine does not receive its own frames, so siblings get a copy over loopback.
             self._siblings = _open(stack, "lo", advertisements.ETHER_TYPE)
@@ -64,8 +67,8 @@ class LinkSockets:
         self.readers = (self._peers, self._siblings, *self._query_sockets.values())
         # The copies on loopback begin with this, to show which link they are about.
         self._link_tag = link.ifindex.to_bytes(4)
-        # The sockets that hold the multicast memberships. There is one for each prefix, because the kernel
-        # limits the number of groups of one socket.
+        # The sockets that join IPv6 multicast groups, by address prefix. The kernel limits the groups of one
+        # socket, so each handles only the up to 256 addresses of one prefix.
         self._members: dict[bytes, socket.socket] = {}
         # The IPv6 addresses whose groups have been joined.
         self._joined: Blocks = {}
@@ -74,10 +77,10 @@ class LinkSockets:
         """Sends an advertisement to every agent on the link."""
         for payload in advertisements.encode_advertisement(advertisement):
             self.send(arp_ndp.Frame(advertisements.ETHER_TYPE, arp_ndp.BROADCAST, payload))
-            # `blocks` has the addresses that this agent holds. If it is PING_BLOCKS, the agent holds none,
-            # and only wants to test whether another agent's Ethernet interface still receives frames. A copy
-            # over loopback would bypass that interface, so none is sent.
-            if advertisement.blocks != PING_BLOCKS:
+            # An agent that holds no address advertises only to test whether other machines still receive
+            # frames, and then sends the placeholder PING_BLOCKS. Siblings need no copy of that.
+            lists_addresses = advertisement.blocks != PING_BLOCKS
+            if lists_addresses:
                 self.send(
                     arp_ndp.Frame(advertisements.ETHER_TYPE, arp_ndp.BROADCAST, self._link_tag + payload),
                     "lo",
@@ -86,6 +89,7 @@ class LinkSockets:
     def send(self, frame: arp_ndp.Frame, device: str = "") -> None:
         """Sends a frame, which may get lost."""
         try:
+            # The address is (interface, protocol, packet type, hardware type, MAC). Sending ignores the 0s.
             self._peers.sendto(
                 frame.payload, (device or self._link.name, frame.ether_type, 0, 0, frame.destination_mac)
             )

@@ -1,9 +1,9 @@
 """Kubernetes' CEL functions on lists (`isSorted`, `min`, `max`, `sum`, `indexOf`), and `sets.*`.
 
-Each function gets `run`, the current evaluation, and charges it with "cost" (Kubernetes' measure) and "work"
-(Orchestra's own measure of time). An evaluation fails once it exceeds the limit of either. `function` and
-`method` declare a CEL function by its name, parameter types (a method's receiver first), result type and
-implementation, and optionally a function that computes its cost.
+Each function gets `run`, the current evaluation, which has two budgets and fails once either is used up.
+"Cost" is counted as in Kubernetes. "Work" is Orchestra's addition, and here counts the items visited.
+`function` and `method` declare a CEL function by its name, parameter types (a method's receiver first),
+result type and implementation, and optionally a function that computes its cost.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -17,7 +17,8 @@ from orchestra.objects.cel.library.overloads import A, Function, Overload, funct
 from orchestra.objects.cel.types import BOOL, DOUBLE, DURATION, INT, UINT, list_of
 from orchestra.objects.cel.values import NUMBER_KINDS, Duration, Uint, contains, index_of, kind_of
 
-# A value's "kind" is the name of its CEL type. COMPARABLE has the types whose values can be ordered with `<`.
+# COMPARABLE has the CEL types whose values can be ordered with `<`. A "kind" is the name of a CEL type:
+# `value_kind` gives it for a type, and `kind_of` for a value.
 _COMPARABLE_KINDS: Final = frozenset(of_type.value_kind for of_type in COMPARABLE)
 # The item types that `sum` accepts, each with the sum of an empty list.
 _ZEROS: Final = {INT: 0, UINT: Uint(0), DOUBLE: 0.0, DURATION: Duration(0)}
@@ -27,7 +28,8 @@ def _traverse(run: EvalRun, items: Sequence[Any]) -> list[Any]:
     """Charges Kubernetes' cost for traversing a list, and returns its items."""
     run.charge_work(len(items))
     values = list(items)
-    # A string or bytes item costs 1 for each 10 characters. Every call has already been charged 1.
+    # A string or bytes item costs 1 for each 10 characters, and any other item costs 1. The total is reduced
+    # by 1, because the evaluator itself charges 1 for every function call.
     run.charge_cost(sum(len(item) // 10 if type(item) in (str, bytes) else 1 for item in values) - 1)
     return values
 
@@ -113,6 +115,7 @@ OVERLOADS: Final = (
         _TWO_LISTS,
         BOOL,
         lambda run, left, right: _contains_all(run, left, right) and _contains_all(run, right, left),
-        lambda left, right: 2 * _pairwise_cost(left, right) - 1,
+        # The cost of the call itself, and of comparing all pairs in both directions.
+        lambda left, right: 1 + 2 * len(left) * len(right),
     ),
 )

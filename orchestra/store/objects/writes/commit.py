@@ -1,21 +1,22 @@
 """The last step of a write (see `chain.py`): charges quotas, and stores the object in one transaction.
 
-The transaction applies only if the object is unchanged since it was read, and if the request's preconditions
-hold, which are the revisions of the other objects that admission has looked at. It also writes the request's
-reservations: its node ports, IP addresses and quota usage.
+The transaction is an etcd-style list of comparisons and operations. It applies only if the object is
+unchanged since it was read, and if the other objects that admission has read are unchanged too. The
+comparisons for the latter are in `request.preconditions`. `request.removes` is whether the object is to be
+deleted from the store instead of written.
 
-A `ReservationSet` has the reservations of one write:
+The same transaction records the node ports, IP addresses and quota usage that the object takes or frees. A
+`ReservationSet` describes this part:
 
-- `acquired`: the further keys that it writes, such as that of a node port or of a charged ResourceQuota.
-- `released`: further operations, which add no comparison. Most delete a key, as when a node port is freed.
-- `preconditions`: further comparisons that must hold.
+- `acquired`: entries to write, such as that of a node port or of a ResourceQuota with increased usage.
+- `released`: other operations, mostly deletions, such as that of a freed node port's entry.
+- `preconditions`: its own comparisons, such as that the namespace has no new ResourceQuota.
 
-From those it derives `keys` (the acquired keys), `compare` (the preconditions, and that the acquired keys are
+From those it derives `keys` (the acquired keys), `compare` (its preconditions, and that the acquired keys are
 unchanged) and `ops` (the writes of the acquired keys, and the `released` operations).
 
-`Committer` builds the transaction, in etcd's terms. It uses `WritePipeline` for concurrent patches of one
-object, and `EventLease` to make Events expire. `GuardedStore` is the key-value store, with a deadline on each
-call, and with a check that makes the writes of a deposed leader fail.
+`Committer` builds the transaction. It uses `WritePipeline` for concurrent patches of one object, and
+`EventLease` to make Events expire. `GuardedStore` is the key-value store, with a deadline on each call.
 """
 
 import asyncio
@@ -53,8 +54,8 @@ LEASE_SHARING_SECONDS = 300
 # one step, which must stay short.
 EVENTS_MAX = 1000
 
-# How often a write that is charged to a ResourceQuota is tried. The number is high because all masters update
-# the same quota object, and each conflict means that another write has succeeded.
+# How often a write that is charged to a ResourceQuota is tried. The number is high because all API servers
+# update the same quota object, and each conflict means that another write has succeeded.
 TRIES_UNDER_QUOTA: Final = 64
 
 
@@ -102,8 +103,8 @@ class WritePipeline:
     def begin(self, kv: KeyValue, value: bytes) -> tuple[PendingWrites, KeyValue] | None:
         """Registers a write of `value` over `kv` that is about to be sent. Pass the result to `end`.
 
-        Returns the sequence and this write's entry in it, or None if the write competes with the pending
-        sequence instead of extending it.
+        Returns the sequence and this write's entry in it. If writes of the key are pending and `kv` is not
+        the result of the newest one, nothing is registered, and the result is None.
         """
         pending = self._pending.get(kv.key)
         if pending is not None and pending.last is not kv:
@@ -204,14 +205,16 @@ class Committer:
                 written = await self._commit_once(request, kv, request.reservations + charged)
             if isinstance(written, Written) or _revision(written.kv) != _revision(kv):
                 return written
-            # `holds` evaluates comparisons without writing.
+            # `precondition_comparisons` is `request.preconditions` as a flat list. `holds` evaluates
+            # comparisons without writing.
             if not await self._store.holds(
                 [*request.precondition_comparisons, *request.reservations.compare]
             ):
                 return written
-            # The object and all other comparisons are unchanged, so the conflict was on a quota. This call
-            # makes the next attempt read the namespace's quotas from the store.
+            # The object and all other comparisons are unchanged, so the conflict was on a quota. `charge`
+            # assumes that a namespace has no quota, until this call tells it to read the quotas.
             self._quotas.expect_quota(namespace)
+            # Back off only if this attempt tried to update a quota, and so competed with other writers.
             if charged.acquired:
                 backoff = backoff or Backoff(initial_ms=1, limit_ms=100, rng=self._rng)
                 await asyncio.sleep(backoff.next_ms() / 1000)
@@ -234,7 +237,7 @@ class Committer:
         # If a comparison fails, the transaction returns the entries of these keys, in `current_kvs`.
         read_on_failure = [key]
         extra_ops = reservations.released
-        # The two branches are equivalent if nothing is acquired. The second is a fast path for that case.
+        # The `else` branch only saves time: with nothing acquired, the first would give the same result.
         if reservations.acquired:
             read_on_failure += reservations.keys
             compare += reservations.compare

@@ -26,7 +26,10 @@ from orchestra.store.objects.admission.reviewing import Reviewer
 
 
 class PolicyReviewer(Reviewer):
-    """Evaluates each policy that matches a request, once for each of its bindings and their parameters."""
+    """The admission step that enforces ValidatingAdmissionPolicies.
+
+    A matching policy is evaluated once for each binding, and each object that the binding's paramRef selects.
+    """
 
     def __init__(self, objects: ParameterSource) -> None:
         """`objects` is the store from which the objects that a binding's paramRef names are read."""
@@ -42,12 +45,12 @@ class PolicyReviewer(Reviewer):
         evaluation = await import_in_thread("orchestra.store.objects.admission.policy.evaluation")
         review = evaluation.PolicyReview(attributes, self._objects)
         for policy in attributes.snapshot.memoized(bound_policies):
-            # `form` is the API group and version in which the policy's rules match the request, or None. With
-            # `matchPolicy: Equivalent`, it may differ from the one that the client has used. `selectors` has
-            # the policy's namespaceSelector and objectSelector.
-            form = policy.match.matching_form(attributes)
-            if form and await policy.match.selectors.matches(attributes):
-                await review.apply(policy, form)
+            # With `matchPolicy: Equivalent`, a rule may match the resource in another API group or version
+            # than the client has used. The result is None if no rule matches.
+            matched_resource = policy.match.matching_form(attributes)
+            # `selectors` has the policy's namespaceSelector and objectSelector.
+            if matched_resource and await policy.match.selectors.matches(attributes):
+                await review.apply(policy, matched_resource)
         # Reports the warnings, and raises the first denial.
         review.finish()
 
@@ -68,5 +71,5 @@ class CompiledExpressions(Plugin[Any]):
             compiling = await import_in_thread("orchestra.objects.expressions.compiling")
             # If the expressions exceed the compiler's limits, the validation reports that to the user.
             with suppress(compiling.ExpressionsTooLarge):
-                # "compiling" names a queue, whose jobs run one at a time.
-                await compute_in_thread(partial(compiling.compile_all, obj), "compiling")
+                # Calls with the same `queue_name` run one at a time.
+                await compute_in_thread(partial(compiling.compile_all, obj), queue_name="compiling")
