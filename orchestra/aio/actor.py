@@ -15,9 +15,8 @@ T = TypeVar("T")
 class Actor(ABC, Generic[T]):
     """Handles messages one at a time. Only the task that executes `run()` touches the actor's state.
 
-    That task is started by a `Supervisor`, which restarts it after a crash. An exception in `receive()` ends
-    `run()`, but the mailbox survives: after the restart, `started()` rebuilds the state, and the actor
-    continues with the next message.
+    An exception in `receive()` ends `run()`, but the mailbox survives. If the actor's owner then calls
+    `run()` again, `started()` rebuilds the state, and the actor continues with the next message.
     """
 
     def __init__(self, bound: int = 1024) -> None:

@@ -3,8 +3,8 @@
 Each stream is one call of the gRPC method `Streams.Open` at an API server. `Client.exec`, `attach` and
 `connect` return an `Exchange`.
 
-An `endpoint` is the gRPC channel to one API server. The base class `Stream` holds the current gRPC call in
-`_call`, which `_begin` sets, and its `close` cancels that call and sets `_closed`.
+An `endpoint` is the gRPC channel to one API server. `Exchange` inherits these members from `Stream`:
+`_begin` stores a new gRPC call in `_call`, and `close` cancels that call and sets `_closed`.
 """
 
 import asyncio
@@ -84,12 +84,14 @@ class Exchange(Stream):
                 # The first response only confirms that the stream is open.
                 await self._read()
             except _Failed as failure:
-                # `not_done` is the server's promise that the request had no effect.
+                # A retry is safe if the request was never sent, or if the server's error says that it had no
+                # effect (`not_done`).
                 if not (failure.unsent or failure.api_error.not_done):
                     raise failure.api_error from None
+                # The next attempt goes to the next API server.
                 self._connection.fail_over(endpoint)
-                # If the request has reached a server (`answered`), the retries may go on for longer, to
-                # outlast a leader election.
+                # A server that answers with such an error may only be waiting for the servers to elect a new
+                # leader. So `answered` can extend the deadline to the duration of an election.
                 if not await attempts.wait_for_retry(answered=not failure.unsent):
                     raise failure.api_error from None
             else:

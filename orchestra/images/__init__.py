@@ -1,6 +1,6 @@
-"""Container images, from their formats to the masters' registry.
+"""Reads, builds, transfers and stores container images.
 
-`oci` has the formats, `distribution` pulls and pushes, `building` makes images of folders and programs, and
-`registry` stores them on the masters (the control-plane servers). Agents (the node daemons) need only the
-first two. This file imports nothing, so that they do not load the others.
+`oci` has the image formats, `distribution` pulls and pushes, and `building` makes images from folders and
+programs. `registry` is Orchestra's built-in image registry, which runs on the control plane servers. Nodes
+need only `oci` and `distribution`. This file imports nothing, so that nodes do not load the other packages.
 """

@@ -61,8 +61,9 @@ class EventCorrelator:
         copy = core.Event()
         copy.CopyFrom(cached)
         if event.times > 1:
-            # `times` is how many occurrences the caller reports at once. The control plane adds
-            # `series.count` (or 1, if it is unset) to the count of the Event that it has stored.
+            # The caller reports that the event has happened `times` times. That number is sent in
+            # `series.count`, because the control plane ignores `count`: it keeps its own total, to which it
+            # adds `series.count`, or 1 if that is unset.
             copy.series.count = min(event.times, _COUNT_MAX)
         return copy
 

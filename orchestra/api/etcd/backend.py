@@ -1,7 +1,7 @@
 """The interface through which Orchestra's implementation of etcd's API uses the local Raft member.
 
-Orchestra does not run etcd. Each master (control-plane server) is a member of a Raft group that replicates
-Orchestra's own key-value store. `orchestra.store.replication.member.Member` implements the interface.
+By default, Orchestra runs without etcd. Each master (control-plane server) is a member of a Raft group that
+replicates Orchestra's own key-value store. `store.replication.member.Member` implements the interface.
 """
 
 from collections.abc import AsyncIterator, Sequence
@@ -43,7 +43,7 @@ class Status(Protocol):
 
     @property
     def errors(self) -> Sequence[str]:
-        """The member's current problems, in etcd's wording."""
+        """The member's current problems, such as "etcdserver: no leader"."""
         ...
 
     @property
@@ -92,8 +92,8 @@ class Backend(Protocol):
     async def move_leader(self, to: int = 0) -> None:
         """Transfers the leadership to the member with ID `to`, or with 0 to one that the leader chooses.
 
-        Raises: StoreUnavailable; CannotLead unless the new leader is a healthy voter that keeps up with the
-        log.
+        Raises: StoreUnavailable; CannotLead if that member is unknown, is not a voter, or lags too far behind
+        the leader's log.
         """
         ...
 

@@ -1,8 +1,9 @@
-"""Tells the gRPC handlers that serve node agents when another master (API server) becomes the leader.
+"""Lets gRPC handlers wait until the masters (the control plane servers) have elected another leader.
 
-Each agent has a session, a long-lived stream, which only the leader can serve. Another master may proxy it to
-the leader. `agent_service.py` uses this module to let agents wait while no leader is known, as during an
-election, and to close the proxied sessions after the leader has changed.
+The node agent on each node, like a kubelet, keeps a long-lived gRPC stream to the leader: its "session". If
+it connects to another master, that master may proxy the session to the leader. The handlers of sessions, in
+`agent_service.py`, use this module in two ways. They make agents wait while no leader is known, as during an
+election. And they close a proxied session when the master to which it is proxied is no longer the leader.
 """
 
 import asyncio
@@ -51,7 +52,7 @@ class LeaderWatch:
 
     @property
     def is_full(self) -> bool:
-        """Whether so many tasks are waiting that no other should call `changed`."""
+        """Whether the limit on waiting tasks is reached. The caller must check it: `changed` does not."""
         # SESSIONS_MAX is the most agents that one master serves.
         return len(self.waiting) >= SESSIONS_MAX
 

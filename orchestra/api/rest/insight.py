@@ -2,8 +2,8 @@
 
 The service provides a live overview of the cluster, explanations of why an object or a URL does not work, and
 recent history. Each method is a GET, whose query parameters are the fields of the gRPC request. The overview
-is a stream of updates, as JSON lines or WebSocket messages. An update contains cards: the dashboard's tiles,
-each of which shows a node, an application or a volume claim with its pods. `assembly.py` calls `add_insight`.
+is a stream of updates, as JSON lines or WebSocket messages. An update contains cards, which are the tiles of
+the dashboard. A card summarizes one node, workload or PersistentVolumeClaim, and lists its pods.
 """
 
 import json
@@ -31,9 +31,10 @@ from orchestra.pb import insight_v1_pb2 as pb
 M = TypeVar("M", bound=Message)
 
 _HEADERS: Final = (("content-type", formats.JSON), ("cache-control", "no-store"))
-# A larger overview update is converted to JSON in a thread. For other replies, the limit is a quarter of
-# this.
-_LARGE_BYTES: Final = 32 << 10
+# Overview updates and other replies that exceed these sizes as protobuf are converted to JSON in a thread, so
+# that they do not block the event loop. Conversions with the same `queue_name` run one at a time.
+_LARGE_UPDATE_BYTES: Final = 32 << 10
+_LARGE_REPLY_BYTES: Final = 8 << 10
 
 
 def add_insight(routes: Routes, insight: Insight) -> None:
@@ -56,12 +57,10 @@ def add_insight(routes: Routes, insight: Insight) -> None:
             try:
                 async with aclosing(insight.Overview(request)) as updates:
                     async for update in updates:
-                        # Each update is a serialized `OverviewUpdate`. Large ones wait for a thread in the
-                        # queue named "encoding", so that encoding does not occupy all threads.
-                        is_large = len(update) > _LARGE_BYTES
-                        await send(
-                            [await compute_in_thread_if(is_large, partial(_update_line, update), "encoding")]
-                        )
+                        # Each update is a serialized `OverviewUpdate`.
+                        is_large = len(update) > _LARGE_UPDATE_BYTES
+                        encode = partial(_update_line, update)
+                        await send([await compute_in_thread_if(is_large, encode, queue_name="encoding")])
             except ApiError as error:
                 # Until the response's headers have been sent, the error can be an ordinary HTTP error.
                 if not call.request.has_begun:
@@ -119,7 +118,8 @@ def _json(message: Message) -> bytes:
 def _json_with_cached_items(message: Message, field: str, json_of: Callable[[bytes], bytes]) -> bytes:
     """Encodes a message as JSON, using the cached function `json_of` for each item of the repeated `field`.
 
-    It clears `field` in the message. At least one other field must be set.
+    It clears `field` in the message, encodes the rest, and appends a comma and the items. So the rest must
+    not be empty, or the result would be the invalid JSON `{,...}`.
     """
     items = b",".join([json_of(each.SerializeToString()) for each in getattr(message, field)])
     message.ClearField(field)
@@ -144,7 +144,7 @@ def _update_line(update: bytes) -> bytes:
 
 
 async def _reply(message: Message) -> HttpResponse:
-    is_large = message.ByteSize() > _LARGE_BYTES // 4
+    is_large = message.ByteSize() > _LARGE_REPLY_BYTES
     return HttpResponse(
-        200, _HEADERS, await compute_in_thread_if(is_large, lambda: _json(message), "encoding")
+        200, _HEADERS, await compute_in_thread_if(is_large, lambda: _json(message), queue_name="encoding")
     )

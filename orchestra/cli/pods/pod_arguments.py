@@ -48,10 +48,10 @@ async def object_named(session: Session, argument: str, namespace: str = "") -> 
 
     Raises: UsageError, ApiError; Reported if there is no such pod but a workload of that name.
     """
-    # Parse the argument into (kind, name) pairs. Custom kinds are refused.
-    kind, name = (
-        await select_built_in(session, [argument if "/" in argument else f"pod/{argument}"])
-    ).targets[0]
+    type_and_name = argument if "/" in argument else f"pod/{argument}"
+    # This parses the argument, and raises an error if TYPE is a custom resource.
+    selection = await select_built_in(session, [type_and_name])
+    kind, name = selection.targets[0]
     namespace = (namespace or session.namespace) if kind.namespaced else ""
     try:
         return kind, await session.client.get(kind, namespace, name)
@@ -85,7 +85,7 @@ async def no_pods_error(client: "Client", obj: ApiObject, argument: str) -> Orch
     """Returns the error for a workload or a Service without pods, with a hint if it is scaled to zero."""
     kind = kind_of(obj)
     message = f"no pods found for {argument}"
-    # The replicas that a sleeping workload has after it wakes, or 0 if it does not sleep.
+    # The replica count to which the workload will be scaled when it wakes. It is 0 if it is not sleeping.
     replicas = waking_replicas(obj) if kind.scalable else 0
     if replicas:
         how = f"or now with `orchestra scale {argument} --replicas={replicas}`"
@@ -94,8 +94,8 @@ async def no_pods_error(client: "Client", obj: ApiObject, argument: str) -> Orch
         from orchestra.client.proxy_target import service_slices
 
         with suppress(Forbidden):
-            # While a Service's workload sleeps, the nodes keep new connections to it waiting. The Service's
-            # EndpointSlices show whether they do.
+            # `are_connections_held` is true if the Service's workload is sleeping or still waking. It reads
+            # that from the Service's EndpointSlices.
             if are_connections_held(await service_slices(client, obj.metadata.namespace, obj.metadata.name)):
                 return OrchestraError(f"{message}: they sleep, and wake at a connection")
     return OrchestraError(message)

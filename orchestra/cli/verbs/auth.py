@@ -28,13 +28,15 @@ async def _can_i(session: Session) -> int:
     resource, _, name = (word, "", "") if word.startswith("/") else word.partition("/")
     namespace = session.namespace
     if (kind := await _resolve_kind(session, resource)) is not None:
-        # RBAC needs PLURAL.GROUP, which is `.resource`. If the user typed an alternative group or version of
-        # a built-in kind, as in `events.events.k8s.io`, `view_named` returns the resource of that group.
+        # `.resource` is the plural name with the API group, such as `deployments.apps`. Some kinds are served
+        # under several API groups or versions: Events are both `events` and `events.events.k8s.io`. If the
+        # user named such a second form, `view_named` returns it, so that RBAC is checked for its group.
         resource = (view_named(resource) or kind).resource
         if not kind.namespaced:
             # A request for a Namespace counts as a request within that namespace.
             namespace = name if kind is NAMESPACE else ""
     elif resource == "*":
+        # All resources in all API groups.
         resource = "*.*"
     elif "." not in resource and not resource.startswith("/") and resource not in ("users", "groups"):
         # `hint` prints to standard error, unless --quiet is given.
@@ -54,7 +56,7 @@ async def _resolve_kind(session: Session, word: str) -> Kind | None:
     """
     if not word.startswith("/") and word not in ("*", "users", "groups"):
         with suppress(UsageError, Forbidden):
-            # Tries the built-in kinds first, and then also the cluster's custom kinds.
+            # Calls `parse_kind`. If no built-in kind matches, it fetches the custom kinds and calls it again.
             return await with_custom_kinds(session, partial(parse_kind, word))
     return None
 

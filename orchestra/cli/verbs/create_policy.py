@@ -1,7 +1,7 @@
 """Implements `orchestra create poddisruptionbudget` and `create quota`, which build objects from flags.
 
-They take the same flags as kubectl's. `create.py` registers them. A `ChangePrinter` sends the object to the
-cluster and prints a line about it (`create`), or prints the object itself if -o asks for that (`finish`).
+They take the same flags as kubectl's. `create.py` registers them. `ChangePrinter.create` creates the object
+in the cluster and prints that it did. With a flag like `-o yaml`, `ChangePrinter.finish` prints the object.
 """
 
 import re
@@ -73,7 +73,7 @@ async def _create_quota(session: Session) -> int:
         if not name or not amount:
             raise UsageError(f'--hard takes RESOURCE=AMOUNT, such as pods=10, not "{pair}"')
         try:
-            # The canonical form of the quantity 0.5 is 500m, for example.
+            # A protobuf Quantity keeps its text in the field `string`. `canonical` turns "0.5" into "500m".
             quota.spec.hard[name].string = canonical(amount)
         except ValueError as error:
             raise UsageError(f"--hard: {error}") from None

@@ -3,9 +3,9 @@
 Orchestra's own provisioner keeps each volume's data on one node. A "task" is a move to another node, a
 snapshot, a restore or a snapshot removal of the volume of one PersistentVolumeClaim ("claim").
 
-A volume's "record" (the class `Copies`) is stored in an annotation of the PersistentVolume. It lists the
-volume's snapshots, its replica on another node, and at most one task. The command only writes the task there.
-A controller in the control plane does the work, so the task continues after the command has ended.
+A volume's "record" (the class `Copies`) is JSON in an annotation of the PersistentVolume. It lists the copies
+of the volume's data, such as snapshots, and the task in progress, if any. A command requests a task by adding
+it to the record. A controller then does the work, so the task continues even if the command is interrupted.
 
 A `Session` holds the flags (`options`), the API client and the output of one run of a command.
 """
@@ -28,6 +28,8 @@ from orchestra.pb import storage
 T = TypeVar("T")
 
 _UPDATE_ATTEMPTS_MAX: Final = 10
+# The text for each stage of a task. ASKED means requested, but not yet begun by the controller, which runs on
+# the leading master (the elected control plane server).
 _STAGE_DESCRIPTIONS: Final = {
     record.ASKED: "waiting for the leading master",
     record.COPYING: "copying while the pods run",
@@ -87,8 +89,8 @@ class ClaimedVolume:
     async def request_task(self, verb: str, node: str = "", name: str = "") -> tuple[str, Task]:
         """Requests a task, unless the same one is in progress. Returns the volume's name and the task.
 
-        `verb` is the type of the task, `node` is the destination or "" for the default, and `name` is the
-        name of the snapshot.
+        `verb` is the type of the task, such as "move". `node` is the node that gets the resulting data, or ""
+        for the volume's current node. `name` is the name of the snapshot, if the task concerns one.
         """
         # --force lets the task delete pods that have no controller, and restore a snapshot whose files no
         # longer match the checksum from when it was taken. Not every command has that flag.
@@ -117,7 +119,8 @@ class ClaimedVolume:
         printed_lines = set()
 
         def has_ended(found: storage.PersistentVolume | None) -> bool:
-            # A volume is marked for the erasure of its data after a user has deleted it or its claim.
+            # After a user has deleted the volume or its claim, the PersistentVolume may remain until its data
+            # has been erased.
             if found is None or volumes.is_marked_for_erasure(found):
                 raise OrchestraError(f'the volume of claim "{self.name}" was deleted')
             current = read_copies(found).task

@@ -28,8 +28,8 @@ def _action(verb: str, resource: str, namespace: str, name: str, subresource: st
 class SecurityCalls:
     """A base class of Client.
 
-    access_v1.proto describes each call, and identity_v1.proto the one of `create_token`. An open cluster
-    raises NotSupported for most of them.
+    The gRPC methods that it calls are documented in access_v1.proto and identity_v1.proto. Most of them raise
+    NotSupported if the cluster is open.
     """
 
     _connection: Connection
@@ -41,7 +41,7 @@ class SecurityCalls:
         service, _, method = name.partition("/")
 
         def choose(endpoint: Endpoint) -> Any:
-            """Returns the gRPC method on one master's channel, bound to the metadata for that master."""
+            """Returns the gRPC method at one master. Each call of it sends the client's credentials."""
             return getattr(stub(endpoint.channel, _SERVICES[service], endpoint.metadata), method)
 
         return await self._connection.unary(choose, request, write=write, timeout=timeout)
@@ -184,20 +184,22 @@ class SecurityCalls:
     async def security_status(self) -> pb.SecurityStatus:
         """Returns whether the cluster is secure, and the progress of a change of its CA or keys.
 
-        The status names the masters that have not confirmed the newest keys, and the nodes that lack the
-        newest CA certificate.
+        The status names the masters that have not yet reported that they have saved the newest keys, and the
+        nodes that lack the newest CA certificate.
         """
         return await self._status("Status", pb.SecurityStatusRequest())
 
     async def secure(self, *, close: bool = True, force: bool = False) -> pb.SecurityStatus:
         """Takes the next step from an open cluster to a secure one.
 
-        The stages are OPEN, PREPARING, MOVING and SECURE. In MOVING, TLS works, but callers without
-        credentials are still accepted. Repeat the call until the returned status shows the target stage.
+        The cluster passes through four stages: OPEN; PREPARING, in which the masters also accept TLS; MOVING,
+        in which nodes get certificates, but callers without credentials are still accepted; and SECURE.
+        Repeat the call until the returned status shows the last stage that you want.
 
-        close: makes SECURE the target stage. With False, it is MOVING.
-        force: does not wait until all nodes have certificates. A node without one then has to join again,
-        with a join string (see `create_join_token`).
+        close: if True, continues to SECURE, which refuses callers without credentials. If False, stops at
+            MOVING.
+        force: enters SECURE even if some nodes have no certificate yet. Such a node is locked out until it
+            joins the cluster again (see `create_join_token`).
         """
         return await self._status(
             "Secure", pb.SecureRequest(stage=trust.SECURE if close else trust.MOVING, force=force)
@@ -227,8 +229,8 @@ class SecurityCalls:
     async def join_master(self, name: str, public_key: bytes, *, timeout: float | None = None) -> trust.Trust:
         """Fetches the cluster's keys for a new master, for `orchestra master --join`.
 
-        The result has the CA certificates, and for each master the keyring, encrypted to that master's public
-        key. The keyring has the CAs' private keys and the keys that sign tokens and encrypt Secrets.
+        The result has the CA certificates, and one copy of the keyring for each master, which only that
+        master can decrypt. The keyring has the CAs' private keys and the keys for tokens and Secrets.
         """
         answer: trust.Trust = await self._call_method(
             "Access/JoinMaster", identity.JoinRequest(name=name, public_key=public_key), timeout=timeout

@@ -9,9 +9,9 @@ heartbeats and status reports up.
 everything else in this package. Start reading there. From the top layer down:
 
     hub, inbox            open sessions, and dispatch the messages that arrive in them
-    restore_detection     notices that the store was restored from a backup, and may not match what nodes run
+    restore_detection     detects that the cluster's database has been restored from a backup
     feeds/                decide which objects each agent is sent
-    health/               node leases, and the detection of failed agents and unreachable masters
+    health/               tracks heartbeats, to detect failed agents and masters that nodes cannot reach
     requests/             logs, exec and queries of CPU and memory usage, on behalf of API clients
     sessions, session     the table of open sessions, and the state of one session
     delivery/             queues, merges and encodes updates

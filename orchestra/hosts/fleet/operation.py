@@ -34,7 +34,8 @@ class FleetOperation:
         self.remotes = [RemoteHost(host, ssh.shell(host), progress, timeout_seconds) for host in hosts]
         # Prints a line that concerns no single host.
         self.print_line = progress.print_line
-        # Commands may remove hosts from `self.remotes`. The client gets the list itself so that it sees this.
+        # The cluster's API, reached through these hosts. It shares the list `self.remotes`, not a copy, so it
+        # no longer uses a host that a command has removed from that list.
         self.cluster = SshClusterClient(self.remotes, timeout_seconds)
         self._slots = asyncio.Semaphore(_HOSTS_AT_ONCE)
         progress.begin([each.display_name for each in self.remotes])
@@ -80,6 +81,7 @@ class FleetOperation:
                 await work(remote)
         except OrchestraError as error:
             remote.failure = str(error)
+            # Prints the error's text under the host's name, and then displays the host's state as failed.
             remote.show_note(f"error: {error}")
             remote.progress.show_failed(remote.display_name)
         return not remote.failure

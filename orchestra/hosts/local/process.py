@@ -3,9 +3,10 @@
 `orchestra up` runs such a cluster. A master is a control plane server, an agent is a node's daemon, and the
 load balancer spreads API connections over several masters.
 
-`cluster.py` starts and restarts these processes. To free memory, `orchestra up` execs a small program while
-it is idle, and execs the full one when there is work. Its children keep running, but its Python objects are
-lost. So `LocalProcess.state` is saved as JSON first, and `LocalProcess.adopted` rebuilds the object from it.
+`cluster.py` starts and restarts these processes. To free memory while it only waits for them, `orchestra up`
+replaces itself with a small program, by exec(2). That program execs `orchestra up` again when it is needed,
+for example to restart a child. An exec keeps the process id and the children, but loses all Python objects.
+So `LocalProcess.state` is saved as JSON first, and `LocalProcess.adopted` later rebuilds the object from it.
 """
 
 import asyncio
@@ -96,7 +97,7 @@ class LocalProcess:
     name: str
     arguments: Sequence[str]
     log_path: Path
-    # The first and the longest delay before a restart. With None, the process is not restarted.
+    # The minimum and maximum of the backoff before a restart, in milliseconds. None disables restarts.
     restart_ms: tuple[int, int] | None
     # The Python module that runs with the arguments.
     module: str = "orchestra.cli.main"
@@ -121,8 +122,8 @@ class LocalProcess:
 
     async def spawn(self) -> None:
         """Starts the process. It exits when its parent does, even on SIGKILL, because `stdin` then closes."""
-        # Environment variables can set flags: ORCHESTRA_AGENT_NAME sets an agent's --name. The child must not
-        # inherit them, because they are meant for a separate installation of Orchestra on this machine.
+        # Orchestra reads flags from environment variables too: ORCHESTRA_AGENT_NAME sets an agent's --name.
+        # Remove those, so that any that the user has set for another cluster do not affect this child.
         prefixes = tuple(FLAG_VARIABLE_PREFIXES.values())
         environment = {name: text for name, text in os.environ.items() if not name.startswith(prefixes)}
         read_end, write_end = os.pipe()
@@ -162,12 +163,12 @@ class LocalProcess:
     @classmethod
     def adopted(cls, state: ProcessState, restart_ms: tuple[int, int]) -> Self:
         """Takes over a child that this process started before an exec."""
-        member = cls(state["name"], state["arguments"], Path(state["log_path"]), restart_ms, state["module"])
-        member.process = AdoptedProcess(state["pid"])
-        member.stdin = state["stdin"]
-        member.started_at = state["started_at"]
-        member.started.set()
-        return member
+        child = cls(state["name"], state["arguments"], Path(state["log_path"]), restart_ms, state["module"])
+        child.process = AdoptedProcess(state["pid"])
+        child.stdin = state["stdin"]
+        child.started_at = state["started_at"]
+        child.started.set()
+        return child
 
     def close_stdin(self) -> None:
         """Closes the pipe to the process's standard input, which makes the process exit."""

@@ -46,12 +46,13 @@ class ServiceLayout:
         self.name = name = f"orchestra-{role}"
         # The YAML file with the role's flags.
         self.config = root / f"etc/orchestra/{role}.yaml"
-        # The service's definition for systemd, OpenRC and cron. A machine uses only one of the three.
+        # The file that starts the service at boot. A machine uses one of the three: systemd's, OpenRC's, or
+        # cron's if it has neither of those.
         self.unit = root / f"etc/systemd/system/{name}.service"
         self.init_script = root / f"etc/init.d/{name}"
         self.cron = root / f"etc/cron.d/{name}"
-        # Only Orchestra's own supervisor, which runs where there is no systemd, uses the remaining files:
-        # its state, its sd_notify socket, the service's current log, and the previous, rotated log.
+        # Without systemd, a process of Orchestra (`supervisor.py`) runs the service and restarts it. Only it
+        # uses these files: its state, its sd_notify socket, the service's log, and the previous, rotated log.
         self.state = root / f"run/{name}.state"
         self.socket = root / f"run/{name}.notify"
         self.log = root / f"var/log/{name}.log"

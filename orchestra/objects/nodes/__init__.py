@@ -1,6 +1,9 @@
-"""Data about images and reboots on Node objects, which nodes, the control plane and the command line share.
+"""Reads and writes the data about reboots and container images on Node objects.
 
-The control plane can drain and reboot a node. `reboots` stores the progress of that in an annotation of the
-Node. `reboot_conditions` has the Node conditions CanReboot and RebootRequired, and `maintenance_windows` the
-times at which an automatic reboot may begin. `images` limits the list of container images in a Node's status.
+Unlike Kubernetes, Orchestra's control plane can drain a node and then reboot it. The modules are:
+
+    reboots               the Node annotation that records how far such a reboot has come
+    reboot_conditions     the conditions by which a node reports that it can reboot, and that it needs to
+    maintenance_windows   the times at which an automatic reboot may begin
+    images                limits the list of container images in a Node's status
 """

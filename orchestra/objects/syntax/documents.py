@@ -1,8 +1,8 @@
 """Parses the bytes of a manifest, a patch or a similar file into documents, whether it is YAML or JSON.
 
-Time and memory are bounded for any input: the size is checked before parsing, and the size of a YAML alias
-(`*name`) is counted before it is expanded. A `Budget` counts down two limits: the number of values in a
-document (`values`), and the total size of all expanded aliases (`is_used_up` once that is exceeded).
+Time and memory are bounded for any input. Its size is checked before parsing, and a `Budget` enforces two
+more limits. `Budget.values` is how many more values the current document may have. `Budget.is_used_up` is
+true once the YAML aliases (`*name`) have expanded to too much data, as in a "billion laughs" attack.
 
 A `Document` has the `root` of its tree of values, which is None if the document cannot be parsed. Its
 `problems` are its syntax errors, each a `TreeProblem`.
@@ -22,7 +22,7 @@ BYTES_MAX = 16 * 1024 * 1024
 def read_documents(data: bytes, budget: Budget) -> Iterator[Document]:
     """Yields the documents in `data` one at a time, each with its syntax problems.
 
-    It stops early if the budget is used up. Raises: Unreadable if nothing can be read.
+    It stops early if aliases expand to too much data. Raises: Unreadable if nothing can be read.
     """
     if len(data) > BYTES_MAX:
         raise Unreadable(
@@ -38,8 +38,8 @@ def read_documents(data: bytes, budget: Budget) -> Iterator[Document]:
     try:
         yield from read_json(text, budget)
     except Unreadable as not_json:
-        # A text that has exceeded a limit is not tried again as YAML.
-        if budget.is_used_up or budget.values < 0:
+        has_exceeded_limit = budget.is_used_up or budget.values < 0
+        if has_exceeded_limit:
             raise
         # The text may be YAML in flow style, such as {a: b}. If not, report the JSON error.
         documents = list(read_yaml(text, Budget()))

@@ -1,14 +1,13 @@
 """Access control of a master (a control plane server): authentication, authorization, keys and credentials.
 
 Every call to a master passes through one `Gate`, which authenticates, throttles, authorizes and audits it.
-Start with `filters/guard.py`. Nothing here is specific to one API: each server that uses the Gate declares
-the permissions that its requests need. In this list, a module imports only those in the lines below it:
+Start with `filters/guard.py`. In this list, a module imports only those in the lines below it:
 
     admission/                   admission plugins that depend on the caller, such as NodeRestriction
-    backup_keys.py               saves and restores the keys without which a backup's Secrets are unreadable
+    backup_keys.py               saves and restores the keys that decrypt the Secrets in a cluster backup
     filters/                     the Gate, flow control and the audit log
     authn/                       authentication, and the stored credentials
     authz/, encryption/          authorization by roles; encryption of Secrets in the store
     keyring/                     the cluster's certificate authorities and secret keys
-    calls.py                     how a server declares those permissions, and how a handler gets its caller
+    calls.py                     how an API declares the permissions it requires, and identifies its caller
 """

@@ -12,7 +12,8 @@ There are three additions to standard Raft. They affect only timing, not safety:
 - When the connection from the leader breaks, a follower starts an "early election" without waiting for its
   election timeout. `state.early_election_ticks` counts down to it, and is 0 if none is scheduled. If that
   election fails, a few "fast elections" with short timeouts follow.
-- A "cold" member, whose master is still filling its caches, lets the other members campaign first.
+- A member is "cold" while its master is still loading the in-memory caches that it would need as the leader.
+  It lets the other members campaign first.
 - An election gets more time while this member waits for a slow disk to persist its vote.
 
 Sources: the Raft paper, §5.2 and §5.4.1; Ongaro's thesis, §9.6 (pre-vote), §6.2 and §4.2.3 (leader
@@ -63,8 +64,9 @@ def can_campaign(state: RaftState) -> bool:
 def tick_election(state: RaftState) -> None:
     """Starts an election when the leader has been silent for too long (paper §5.2)."""
     if state.is_vote_unsaved and state.leader == NO_NODE:
-        # This member is writing its vote to disk, and the other voters' disks may be just as slow. Count down
-        # instead of up, so that each tick of this write adds a tick to the time allowed for their votes.
+        # This member is still writing its vote to disk. The other voters' disks may be just as slow, so the
+        # election is extended by the duration of this write. To do that, each tick of the write is subtracted
+        # from `election_elapsed`, which can become negative.
         state.election_elapsed = max(
             state.election_elapsed - 1, -_SLOW_VOTE_TIMEOUTS_MAX * state.settings.election_ticks
         )
@@ -72,7 +74,7 @@ def tick_election(state: RaftState) -> None:
     state.election_elapsed += 1
     timeout = state.election_timeout
     if state.cold and state.leader != NO_NODE:
-        # Wait longer than the longest normal election timeout, so that members that are not cold go first.
+        # Now the timeout is at least twice `election_ticks`, so members that are not cold time out first.
         timeout += state.settings.election_ticks
     if state.early_election_ticks:
         state.early_election_ticks -= 1
@@ -94,8 +96,8 @@ def announce_term(state: RaftState) -> None:
 
     The vote requests have to wait for that write. Without the announcement, the other voters would time out
     and become candidates in the same term. A voter that sees the higher term becomes a follower in it, and
-    restarts its election timer. The message is a rejected pre-vote, because that promises nothing and every
-    version of Orchestra understands it.
+    restarts its election timer. Any message with the new term has that effect. This sends an unsolicited
+    pre-vote rejection, because it grants no vote, and older Orchestra versions know that type of message.
     """
     # The election timer is negative only if the write has lasted for a tick or more; see `tick_election`.
     if (
@@ -138,10 +140,10 @@ def schedule_early_election(state: RaftState, node: int) -> None:
 
 
 def handle_busy_peer(state: RaftState, node: int, term: int) -> None:
-    """Handles the report that `node` is alive in `term`, but is silent because it is overloaded.
+    """Handles a `Busy` message, which says that `node` is alive in `term`, but too overloaded for heartbeats.
 
-    A leader or follower of the current term is treated as if a message had arrived from it. That only delays
-    elections, so it is safe.
+    A separate thread of that member sends it. A follower treats it as a heartbeat of its leader, and a leader
+    as a follower's reply to one. That only delays elections, so it is safe.
     """
     if term != state.term:
         return
@@ -197,8 +199,8 @@ def has_live_leader(state: RaftState) -> bool:
     """
     if not state.settings.check_quorum:
         return False
-    # With `lease_reads`, the leader answers reads alone for a while, relying on its followers not to vote.
-    # A restarted member has forgotten when it last heard from the leader, so it waits `election_ticks`.
+    # `no_vote_until_tick` is set at a restart with `lease_reads` (see `schedule_early_election`). The member
+    # no longer knows when the leader's lease ends, so it does not vote until any such lease must be over.
     if state.now_tick < state.no_vote_until_tick:
         return True
     return (
@@ -253,11 +255,12 @@ def handle_vote_response(state: RaftState, message: VoteResponse) -> None:
     """Counts a vote of the current election."""
     expected_role = RaftRole.PRE_CANDIDATE if message.pre else RaftRole.CANDIDATE
     if state.role is not expected_role:
-        # A candidate that has timed out is a pre-candidate again, in the same term. `candidacy_votes` still
-        # has the real votes of that term, so a late vote can complete its majority.
+        # A candidate whose election times out begins another pre-vote, without changing its term. It keeps
+        # the real votes that it has received in `candidacy_votes`, so a late one can still make it leader.
         if state.candidacy_votes and not message.pre:
             _count_late_vote(state, message)
         return
+    # A granted pre-vote carries the term that was asked for. Ignore one that answers an earlier request.
     if message.pre and message.granted and message.term != state.term + 1:
         return
     state.votes.setdefault(message.frm, message.granted)

@@ -30,8 +30,8 @@ _PROBE: Final = DnsQuestion((), QTYPE.NS)
 class DnsForwarder:
     """Forwards questions to the resolvers, and caches their replies.
 
-    Concurrent equal questions share one lookup. That also breaks a forwarding loop, in which an upstream
-    resolver forwards the question back to this server.
+    Concurrent equal questions share one lookup. So if an upstream resolver forwards a question back to this
+    server, it is not forwarded again in an endless loop: it waits for the lookup that is in progress.
     """
 
     def __init__(self, resolvers: Resolvers, settings: DnsServerSettings) -> None:
@@ -40,9 +40,8 @@ class DnsForwarder:
         self._cache = AnswerCache()
         # The lookups in progress. Each holds one slot of `_quota`.
         self._lookups: dict[DnsQuestion, asyncio.Task[DnsAnswer]] = {}
-        # A lookup continues after its clients have received a stale answer, so the responder's limit on
-        # waiting queries does not bound the lookups. They need a quota of their own: a number of slots, of
-        # which one client can hold at most half.
+        # Limits the concurrent lookups to `waiting_max`, of which one client can start at most half. A lookup
+        # counts until it ends, even if its clients have already received a stale answer.
         self._quota = Quota(settings.waiting_max)
         # The value of `resolvers.reply_count` when the probe timed out, or -1. The resolvers are silent as
         # long as the two are equal.
@@ -72,6 +71,7 @@ class DnsForwarder:
 
     def has_answer(self, question: DnsQuestion) -> bool:
         """Returns whether the cache has an answer, fresh or stale."""
+        # Despite its name, `has_stale` is also true for an answer that has not expired yet.
         return self._cache.has_stale(question, self._settings.now())
 
     def stale_or_servfail(self, question: DnsQuestion) -> DnsAnswer:

@@ -1,11 +1,11 @@
-"""Passive health checking for the agent's userspace proxy: tracks the endpoints that failed to accept.
+"""Passive health checking for the node agent's userspace proxy: tracks endpoints that failed to accept.
 
-The agent is the node's daemon. Its proxy forwards connections from node ports and host ports to endpoints. On
-a node without a pod network it also serves the Services themselves, at addresses in 127.0.0.0/8.
+The node agent is the daemon on each node. Like kube-proxy's former userspace mode, its proxy accepts
+connections, for example at a node port, and forwards each to an endpoint: a pod's IP address and port.
 
 An endpoint is unhealthy after it has refused a connection or timed out, and the proxy then chooses it last. A
-background task probes it until it accepts, so that no client has to try it. This also works while no master
-is reachable to remove dead endpoints from the EndpointSlices.
+background task probes it until it accepts, so that no client has to try it. So clients avoid a dead endpoint
+even while the control plane is down and cannot remove it from the EndpointSlices.
 """
 
 import asyncio

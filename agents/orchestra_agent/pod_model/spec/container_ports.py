@@ -18,9 +18,13 @@ _SPARE_PORTS_FROM = 20_000
 def listening_ports(pod: core.Pod, address: str) -> dict[str, list[HostPort]]:
     """Returns the ports on which each container listens, by container name. `address` is the pod's IP.
 
-    Normally that is the containerPort. But Orchestra can also run a pod in the node's network, where the node
-    assigns the listening ports, and the same manifest must work in both cases. So two containers may declare
-    the same containerPort, and a container may listen on its hostPort.
+    Normally that is the containerPort. There are two exceptions:
+
+    - If a container's `env` sets the port's variable (PORT or PORT_<NAME>) to the hostPort, it listens there.
+    - If two containers that run at the same time would listen on the same port, the second gets a spare one.
+
+    Both exist because Orchestra can also run a pod without its own network namespace. The node then assigns
+    the listening ports, so such manifests work there, and they must keep working here.
     """
     containers = (*pod.spec.containers, *pod.spec.initContainers)
     declared = {
@@ -37,7 +41,7 @@ def listening_ports(pod: core.Pod, address: str) -> dict[str, list[HostPort]]:
         for port in container.ports:
             protocol = port.protocol or "TCP"
             name = container.name
-            # Use the hostPort if the manifest's `env` sets PORT or PORT_<NAME> to that number.
+            # `port_if_set_in_env` returns the hostPort in the first of these cases, and otherwise 0.
             number = port_if_set_in_env(container, port, port.hostPort) or port.containerPort
             if name not in runs_alone and owners.setdefault((protocol, number), name) != name:
                 number = next(spare)
@@ -50,7 +54,7 @@ def published_ports(pod: core.Pod) -> list[core.ContainerPort]:
 
     The node forwards each hostPort to that port at the pod's address.
     """
-    listening = listening_ports(pod, "")
+    listening = listening_ports(pod, address="")
     return [
         core.ContainerPort(
             containerPort=actual.host_port,

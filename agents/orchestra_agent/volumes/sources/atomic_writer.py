@@ -9,8 +9,8 @@ The layout is that of the kubelet's AtomicWriter, on which programs that watch t
     key -> ..data/key                  what the container's program opens
 
 An update writes a new directory, then renames a symlink to it over `..data`. It does nothing if no file
-changes, so that watchers are not woken. It also removes what an interrupted update has left. A file that is
-mounted by itself (subPath) does not change.
+changes, so that watchers are not woken. It also removes what an interrupted update has left. As in
+Kubernetes, a container that mounts a file with `subPath` does not see updates.
 """
 
 import contextlib
@@ -38,12 +38,12 @@ def write_files(root: Path, files: Mapping[str, VolumeFile], group: int = -1) ->
     """Replaces the files of the volume at `root`. Returns whether anything changed.
 
     The old files stay until `remove_replaced`, since a program may be in the middle of opening one. `group`
-    is the pod's fsGroup, or -1 if it has none. A file's `user` is the uid of its owner, or -1 for the agent's
-    own user. Raises: OSError.
+    is the pod's fsGroup, or -1 if it has none. A file's `user` is the uid of its owner, or -1 for the user
+    that this process runs as. Raises: OSError.
     """
     wanted = {os.path.normpath(path): _with_group_read(file, group) for path, file in files.items()}
     for path in wanted:
-        # The API server validates these paths, but an older Orchestra that did not may have stored the pod.
+        # The API server rejects such paths, but the pod may have been stored before it had that check.
         if path.startswith(("/", _RESERVED_PREFIX)):
             raise OSError(errno.EINVAL, f"the path {path} is outside of the volume")
     current = _current(root)
@@ -70,7 +70,7 @@ def write_files(root: Path, files: Mapping[str, VolumeFile], group: int = -1) ->
 
 
 def remove_replaced(root: Path) -> None:
-    """Removes the files that the last update replaced. Call it a while later."""
+    """Removes the files that the last update replaced. Call it after a delay, to let readers finish."""
     _remove_all_but(root, _DATA, _current(root))
 
 

@@ -47,8 +47,8 @@ class Http2Server:
     keepalive: how often to ping clients, and when to give up on them. The default is tuned for node agents.
     calls_max: the limit of concurrent calls on all connections together.
     tls: None for plain text only.
-    is_guarded: callers are authenticated. At the connection limit, an unauthenticated connection is then
-        closed to make room for a new one.
+    is_guarded: whether callers must authenticate. If so, and the connection limit is reached, the server
+        closes its oldest unauthenticated connection to make room for a new one.
     web: answers the requests that are not gRPC calls. Without it, the port accepts only HTTP/2.
     Raises: UsageError for certificates that cannot be used.
     """
@@ -83,10 +83,10 @@ class Http2Server:
             partial(ServerConnection, self._state),
             tls,
             self._state.connections,
-            # The limit on connections, which depends on the limit on file descriptors.
-            connections_max(),
-            self._state.close_oldest_unauthenticated if is_guarded else None,
-            partial(Http1Handover, self._state) if web else None,
+            # This limit is derived from the process's limit on file descriptors.
+            connections_max=connections_max(),
+            make_room=self._state.close_oldest_unauthenticated if is_guarded else None,
+            make_http1=partial(Http1Handover, self._state) if web else None,
         )
         self._servers: list[asyncio.Server] = []
 
@@ -119,17 +119,19 @@ class Http2Server:
 
     async def listen_on(self, bound: socket.socket) -> None:
         """Accepts connections on an additional bound TCP socket, which the server closes when it stops."""
-        # uvloop accepts only one connection in each event loop iteration, which is too slow on a busy server.
-        # So whenever it accepts one, `accept_at` accepts further ones from the socket's backlog.
+        # This is the protocol factory, which the event loop calls for each connection that it accepts. uvloop
+        # accepts only one in each iteration, which is too slow on a busy server. So as a side effect,
+        # `accept_at` schedules `bound.accept()` calls of its own for the other waiting connections.
         accept = partial(self._acceptor.accept_at, bound)
         self._servers.append(
             await asyncio.get_running_loop().create_server(accept, sock=bound, backlog=_BACKLOG)
         )
 
     def divert(self, callback: Callable[[asyncio.BaseTransport, bytes], bool]) -> None:
-        """Offers each new connection and its first bytes to a callback, which can pass it to another process.
+        """Offers each new connection and its first bytes to a callback, before serving it.
 
-        If the callback returns True, this server drops the connection.
+        A server with several processes uses this to spread the load: the callback passes the socket to
+        another process, which calls `adopt`. If the callback returns True, this server drops the connection.
         """
         self._acceptor.divert = callback
 
@@ -153,9 +155,9 @@ class Http2Server:
     async def stop(self, grace_seconds: float) -> None:
         """Refuses new calls, and ends the calls that still run after `grace_seconds`."""
         try:
-            # asyncio sets up an accepted connection in the next event loop iteration, and leaks it if the
-            # server has closed by then. So wait for that iteration. The delay is above 0 because a task that
-            # a timer wakes resumes before the loop accepts further connections.
+            # asyncio creates the transport of an accepted connection one event loop iteration later, and
+            # leaks the socket if the server has closed in between. This sleep lets that step finish first.
+            # `sleep(0)` would not do: the loop could accept another connection just before this task resumes.
             await asyncio.sleep(0.001)
         finally:
             for server in self._servers:

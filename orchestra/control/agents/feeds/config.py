@@ -2,7 +2,7 @@
 
 An agent is the node daemon, like the kubelet. Its *session* is its open stream to this process, and the
 session's *outbox* queues the updates for it. A *feed* watches objects and queues their changes there.
-`dispatcher.ObjectFeed`, which sends the pods, owns this feed and reports the changes of pods to it.
+The feed for pods, `dispatcher.ObjectFeed`, creates the `ConfigFeed` and calls its `spec_changed`.
 
 A *config* is a ConfigMap or a Secret. ClusterTrustBundles that a pod mounts are sent as synthetic ConfigMaps,
 which are not in the store (see `trust_bundles.py`).
@@ -72,7 +72,11 @@ class ConfigFeed:
         return {object_key(each): encode_update(each) for each in found}
 
     def spec_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        """Sends the configs that a new or changed pod needs, and removes those that no pod needs now."""
+        """Sends the configs that a pod needs, and removes from its node those that no pod there needs now.
+
+        `old` is None for a new pod, and `new` is None for a deleted one.
+        """
+        # If the node has no entry in `_configs_by_node`, there are no references to remove.
         before = _configs_of(old) if old is not None and old.spec.nodeName in self._configs_by_node else set()
         after = _configs_of(new)
         added = sorted(after - before)
@@ -124,6 +128,7 @@ class ConfigFeed:
         bundle = latest(old, new)
         self._bundles.clear_cache()
         for config, projection in self._projections.items():
+            # A projection selects either one ClusterTrustBundle by its name, or several by their signer.
             if (projection.name or projection.signerName) in (bundle.metadata.name, bundle.spec.signerName):
                 self._send_config(self._reference_counts[config], config)
 

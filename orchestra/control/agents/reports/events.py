@@ -1,4 +1,4 @@
-"""Records the Kubernetes Events that the nodes' agents send to a master.
+"""Records the Kubernetes Events that node agents (like kubelets) send to the control plane.
 
 `inbox.Inbox`, which handles the agents' reports, calls it.
 """
@@ -16,7 +16,7 @@ from orchestra.store.events import Recorder
 
 log = get_logger("agents")
 
-# Further events of one report are dropped.
+# The most events that are recorded from one report. The rest are dropped.
 EVENTS_MAX: Final = 200
 _FIELD_PATH_CHARS_MAX: Final = 128
 
@@ -31,9 +31,9 @@ def record_events(
 ) -> None:
     """Records an agent's events about its own pods, its own node or any Service; others are ignored.
 
-    `is_own_pod` takes a pod's namespace and name. `owner_of_address` returns the pod, or the node's ingress
-    proxy or DNS server, that has an IP address. It is used to add the owner's name to an event about packets
-    that a NetworkPolicy has dropped.
+    `is_own_pod` takes a pod's namespace and name. `owner_of_address` looks up which pod or node has an IP
+    address. An event about packets that a NetworkPolicy has dropped names the other side by its address, and
+    `with_peer_name` adds the owner's name to that message.
     """
     for event in report.events[:EVENTS_MAX]:
         involved = event.involvedObject
@@ -61,6 +61,7 @@ def record_events(
             if event.reason == POLICY_DROPPED_REASON
             else event.message
         )
+        # The agent uses `series.count` to report several occurrences at once.
         times = max(1, event.series.count)
         recorder.record(
             subject,

@@ -1,14 +1,14 @@
 """Checks the cluster's entry points for requests: Ingresses, Gateways, HTTPRoutes and GRPCRoutes.
 
-This is part of the diagnosis behind the dashboard, `orchestra why` and `orchestra doctor`. It runs on the
-leader (the control plane server that runs the controllers), and reads its informer caches. The problems of an
-Ingress come from its controller, and those of the other kinds from their statuses, so the diagnosis never
-disagrees with Events and conditions. `services.py` checks the backends.
+The results are shown by the dashboard, and by the diagnostic commands `orchestra why` and `orchestra doctor`.
+The checks run in the same process as the controllers, and read objects from the same informers. They mostly
+repeat what a controller has found: they ask the Ingress controller for an Ingress's problems, and read those
+of the other kinds from their status conditions. `services.py` checks the backends.
 
 Each result is an `Observation`, whose state is BAD (requests fail), BUSY (a warning, or something still in
 progress) or IDLE (only a remark). `is_minor` marks a BUSY result that is harmless or will probably go away,
-for example while an object is younger than GRACE_NS. An Observation may also list the RBAC permissions that a
-user needs to see its text. The function `sentence` capitalizes a message and adds a full stop.
+for example in the first seconds (GRACE_NS) after an object was created. An Observation may also list the RBAC
+permissions that a user needs to see its text. `sentence("no port")` returns "No port."
 """
 
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
@@ -63,8 +63,9 @@ class EntryPoint:
     rules: Sequence[RouteRule] = ()
     # Whether Orchestra's proxy serves it, as opposed to another controller.
     is_ours: bool = False
-    # For a route: its spec.hostnames, and their intersections with the host names of its Gateways' listeners.
-    # `orchestra why` matches a URL against these, not the hosts in `rules`. None for an Ingress or a Gateway.
+    # For a route: the host names against which `orchestra why` matches a URL. They are its spec.hostnames,
+    # plus those that a listener narrows down: `*.example.org` at a listener for `a.example.org` adds the
+    # latter. None for an Ingress or a Gateway.
     hosts: Sequence[str] | None = None
 
 
@@ -97,10 +98,9 @@ class EntryPointChecks:
     """One pass over the entry points. It caches results, so create a new one for each pass."""
 
     def __init__(self, sources: InsightSources, now_ns: int) -> None:
-        # The hub holds this master's connections to the nodes, and also its informers.
         self._informers = sources.hub.informers
-        # The state that the controllers of the edge (Ingresses and Gateways) share. It is None until they
-        # start, which is when the cluster first has an Ingress or the Gateway API's CRDs.
+        # The in-memory state of Orchestra's Ingress and Gateway controllers, which are together called the
+        # "edge". It is None until they start, when the cluster first has an Ingress or the Gateway API CRDs.
         self._edge = sources.edge()
         # The informers of the Gateway API's objects, by the name of their kind, such as "Gateway".
         self._caches: Mapping[str, Informer] = {} if self._edge is None else self._edge.gateway_caches
@@ -116,7 +116,7 @@ class EntryPointChecks:
         for cache in caches:
             keys = [(namespace, name) for name in cache.names(namespace)] if namespace else cache.all_keys()
             for key in keys:
-                # Lets other tasks run if building API responses has taken too long in this loop iteration.
+                # Yields to the event loop now and then, so that a long pass does not block other tasks.
                 await yield_if_due(for_response=True)
                 if (obj := cache.get(*key)) is not None:
                     yield await self.check(obj)
@@ -181,7 +181,7 @@ class EntryPointChecks:
         return entry
 
     def _certificate_problems(self, obj: ApiObject) -> Iterator[Observation]:
-        """Yields the problems of the certificates that an object asks Orchestra to issue."""
+        """Yields the problems of automatic TLS certificates, which an annotation requests from Orchestra."""
         now = self._now_ns // NS_PER_SECOND
         if requested_issuer(obj.metadata.annotations):
             for status in read_certificate_statuses(obj.metadata.annotations)[:_CERTIFICATE_STATUSES_MAX]:
@@ -261,7 +261,8 @@ class EntryPointChecks:
             failed = replace(failed, text=f'The listener "{name}" does not work. {failed.text}')
             return _CheckedListener(name, hostname, int(listener_spec["port"]), (), [failed])
         certificates = []
-        # Only a true condition Programmed proves that the Gateway is permitted to refer to these Secrets.
+        # A Secret in another namespace may be used only with a ReferenceGrant. The controller has checked
+        # that if the listener's condition Programmed is true, so the Secrets are read only then.
         if (
             is_ours
             and self._edge is not None
@@ -344,7 +345,8 @@ class EntryPointChecks:
             entry.summary = f"It is attached to the {attached[0]}."
         entry.hosts = list(hosts)
         if not statuses or not all(_is_condition_true(obj, each, "ResolvedRefs") for each in statuses):
-            # Without a ReferenceGrant, the route's owner must not learn about another namespace's Services.
+            # A backend in another namespace may then lack its ReferenceGrant. Leave such backends out, so
+            # that the results reveal nothing about Services that the route is not permitted to use.
             entry.rules = [
                 rule._replace(backends=tuple(it for it in rule.backends if it.namespace == name.namespace))
                 for rule in entry.rules
@@ -364,8 +366,9 @@ class EntryPointChecks:
         if _is_condition_true(route, status, "PartiallyInvalid"):
             yield Observation(pb.BAD, _condition_text(conditions["PartiallyInvalid"]))
         source = f"{entry.name.kind}/{entry.name.namespace}/{entry.name.name}"
-        # `table` has the merged rules of all routes, for the proxy. If an older route has a rule for the same
-        # requests, this route's rule is not served. Accepted then stays true, but its message says so.
+        # `conflicts_of` returns the conflicts that this route has lost: an older route has a rule for the
+        # same requests, so this route's rule is not served. The condition Accepted is still true in that
+        # case, but its message describes the conflict.
         if self._edge is not None and "Accepted" in conditions and self._edge.table.conflicts_of(source):
             yield Observation(pb.BAD, _condition_text(conditions["Accepted"]))
 

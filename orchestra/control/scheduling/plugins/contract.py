@@ -3,8 +3,8 @@
 SchedulingCycle, which chooses a node for a pod, calls them. A ClusterView is the scheduler's model of all
 nodes and their pods, and a NodeView is one node with its resources and what its pods request of them.
 
-kube-scheduler has one Filter extension point. Here there are three, by what a filter depends on, because each
-is cached in a different way: the Node object, the node's pods, or the pods of its topology domain.
+kube-scheduler has one Filter extension point. Here there are three, by what a filter depends on: the Node
+object (NodeFilter), the node's pods (CapacityFilter), or the pods of its topology domain (InterPodFilter).
 
 A "shape" (PodShape) has the fields of a pod that affect scheduling. Each node has a number, and a NodeSet is
 a bitmask of those numbers. NodesByValue maps values, such as scores, to disjoint NodeSets. A node has "room"
@@ -27,8 +27,8 @@ MAX_SCORE: Final = 100
 class NodeFilter(Protocol):
     """Rejects nodes based on the Node object alone, regardless of their pods.
 
-    The results are cached. If a filter reads another field of the shape, add that field to the cache key in
-    `SchedulingCycle._nodes_by_reason`.
+    `SchedulingCycle._nodes_by_reason` caches the results. Its cache key must include every field of the shape
+    that any of these filters reads.
     """
 
     def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
@@ -52,10 +52,10 @@ class Exclusion(NamedTuple):
     reason: str
     # Whether evicting pods may help. False corresponds to kube-scheduler's UnschedulableAndUnresolvable.
     is_resolvable: bool = False
-    # The rule, and the number of pods that it matches in each topology domain. The rule is this pod's own, or
-    # another pod's anti-affinity term that matches this pod. Both are None if this pod is excluded because it
-    # has an invalid selector.
+    # The rule that excludes the nodes. It is either a rule of the pod being scheduled, or an existing pod's
+    # anti-affinity term that matches that pod. None if the cause is an invalid selector in the pod's spec.
     rule: AffinityTerm | SpreadConstraint | None = None
+    # The number of pods that the rule matches in each topology domain. None if `rule` is None.
     counter: DomainCounter | None = None
     # For a spread constraint: the number of matching pods in the emptiest domain (the "global minimum").
     min_count: int = 0
@@ -83,7 +83,8 @@ class Candidates(NamedTuple):
     view: ClusterView
     shape: PodShape
     nodes: NodeSet
-    # Returns any node of a set that has room, or None. The integer is the node number to start searching at.
+    # Returns a node with room from the given set, or None. The integer only affects which of several such
+    # nodes is returned: it is the position in the bitmask at which the search starts and wraps around.
     find_node: Callable[[NodeSet, int], NodeView | None]
 
     def value_range(self, by_value: NodesByValue) -> tuple[int, int]:
@@ -105,6 +106,7 @@ class ScorePlugin(Protocol):
     def score(self, candidates: Candidates) -> NodesByValue:
         """Returns the nodes by their score. Higher is better, and nodes that are left out score 0.
 
-        The scores of nodes with room should differ by at most MAX_SCORE. They may be negative.
+        Scores may be negative. Among the nodes with room, the best score should exceed the worst by at most
+        MAX_SCORE, so that plugins with equal weights have a comparable influence.
         """
         ...

@@ -26,7 +26,8 @@ READY = f"{_MARKER_PREFIX}-ready\n".encode()
 PROMPT = f"{_MARKER_PREFIX}-password".encode()
 _DONE = f"{_MARKER_PREFIX}-done"
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-# The sh program of step 3. $0 is the markers' prefix, and $1 is SSH_CONNECTION, which sudo would drop.
+# The sh program of step 3. $0 is _MARKER_PREFIX. $1 is the value of sshd's variable SSH_CONNECTION, which is
+# passed as an argument because sudo removes it from the environment.
 _READER = (
     'export SSH_CONNECTION="$1"; echo $0-ready; echo $0-ready >&2; '
     'IFS= read -r line && eval "$(printf %b "$line")"'
@@ -38,7 +39,8 @@ def login_command(*, root: bool, has_password: bool = False) -> str:
 
     It works the same in sh, csh and fish, because it has no nested quote, backslash, "!" or line break.
     """
-    # In the outer sh, $0 is the markers' prefix, and $1 is the program that reads the script.
+    # The login shell runs `/bin/sh -c START _MARKER_PREFIX _READER`. So within `start`, which includes
+    # `reader`, $0 is _MARKER_PREFIX and $1 is _READER.
     reader = 'sh -c "$1" $0 "$SSH_CONNECTION"'
     sudo_options = "-S -p $0-password" if has_password else "-n"
     sudo = f'[ "$(id -u)" = 0 ] || exec sudo -H {sudo_options} {reader}; ' if root else ""

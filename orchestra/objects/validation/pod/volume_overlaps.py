@@ -22,7 +22,10 @@ class _File(NamedTuple):
 
 
 def overlap_warnings(volume: core.Volume, path: str) -> Iterator[Violation]:
-    """Warns of each pair of files whose paths are equal, or of which one is a parent folder of the other."""
+    """Warns of each pair of files whose paths are equal, or of which one is a parent folder of the other.
+
+    `path` is the volume's field path in the pod, such as `spec.volumes[0]`.
+    """
     source = volume.volumeSource
     for description, files in (
         (f'ConfigMap "{source.configMap.localObjectReference.name}"', _files(source.configMap.items)),
@@ -32,8 +35,7 @@ def overlap_warnings(volume: core.Volume, path: str) -> Iterator[Violation]:
     ):
         for later, earlier in _overlaps(files):
             pair = f"{later} with {earlier}"
-            # `path` is the volume's field path, such as `spec.volumes[0]`. As in Kubernetes, this warning's
-            # text omits it. The CLI still needs it, to show the volume's line number in the user's YAML file.
+            # This class of warning stores `path`, but leaves it out of the printed text, as Kubernetes does.
             yield WarningWithoutPath(
                 path, f'volume "{volume.name}" ({description}): overlapping paths: {pair}'
             )

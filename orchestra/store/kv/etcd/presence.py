@@ -1,11 +1,8 @@
 """Tracks which masters (control plane servers) are running, when they share an external etcd cluster.
 
-Like kube-apiserver's master leases: each master keeps a key with a lease, which expires when the master dies.
-Renewing a lease creates no revision. The key ends with the master's API address, and its value is the
-master's name.
-
-Orchestra's built-in image registry copies each image to a majority of the masters, and counts these names to
-know how many masters there are. Masters of older versions have no registry, and leave the value empty.
+Like kube-apiserver's master leases: each master keeps a key with an etcd lease, which expires when the master
+dies. The key ends with the master's API address, and its value is the master's name. Masters of older
+Orchestra versions leave the value empty.
 """
 
 import asyncio
@@ -89,7 +86,7 @@ class MasterPresence:
         self.masters[_address(kv)] = name
 
     async def leave(self) -> None:
-        """Removes this master's key. It gives up after the same time as a leader that tries to resign."""
+        """Removes this master's key by revoking its lease. It gives up after RESIGN_SECONDS."""
         self._has_left = True
         try:
             async with asyncio.timeout(RESIGN_SECONDS):

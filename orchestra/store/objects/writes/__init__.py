@@ -1,4 +1,4 @@
-"""The steps that every write goes through, whether it comes from an API or from a controller.
+"""The steps of each write of a Kubernetes object, whether an API client or a controller requests it.
 
 Start with `chain.py`, which runs the steps in order and retries after a conflict. `operations.py` has the
 steps that differ between a create, an update and a delete. `commit.py` stores the result in one transaction.

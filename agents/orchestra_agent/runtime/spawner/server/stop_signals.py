@@ -3,8 +3,8 @@
 The kernel drops a signal for which PID 1 has no handler, so under containerd such a program runs until its
 grace period is over. The spawner, which is the parent process of all containers, instead kills it when the
 signal is dropped. The signal masks in /proc do not show whether a program will react to the signal: tini and
-systemd wait for blocked signals, and Node.js has a handler that only raises the signal again. So the spawner
-traces the process, because a tracer sees each signal that the kernel is about to drop.
+systemd block it and read it without a handler, and Node.js has a handler that only raises the signal again.
+So the spawner traces the process, because a tracer sees each signal that the kernel is about to drop.
 
 Source: pid_namespaces(7); ptrace(2), "Signal-delivery-stop".
 """
@@ -18,8 +18,8 @@ from orchestra_agent.runtime.spawner.linux import syscalls
 _PTRACE_CONT = 7
 _PTRACE_DETACH = 17
 _PTRACE_SEIZE = 0x4206
-# Tracing ends at one of these signals. They do not kill a PID 1 that is traced, so a program that has crashed
-# would retry the faulting instruction forever.
+# The signals of a crash. The spawner stops tracing when it sees one, because the kernel lets them kill a
+# PID 1 only if it is not traced. A traced one would resume, and crash at the same instruction again, forever.
 _FAULTS = (signal.SIGSEGV, signal.SIGBUS, signal.SIGILL, signal.SIGFPE, signal.SIGTRAP, signal.SIGSYS)
 
 # The results of `deliver_signal`. HANDLED: the program catches the stop signal, or has set it to SIG_IGN.
@@ -53,10 +53,10 @@ def deliver_signal(pid: int, status: int, stop_signal: int) -> str:
 
 
 def stop_tracing(pid: int, status: int) -> None:
-    """Detaches from a thread that waitpid(2) has reported as stopped, and delivers its signal.
+    """Detaches from a stopped thread that the spawner never asked to trace, and delivers its signal.
 
-    PTRACE_TRACEME makes the caller's parent its tracer. So the spawner unintentionally becomes a tracer if
-    that call comes from a thread of a container's main process, or from an orphan that it has adopted.
+    Any thread can call ptrace(PTRACE_TRACEME), which makes its parent process its tracer. If a program in a
+    container does that and its parent is the spawner, it stops at its next signal and waits for the spawner.
     """
     with contextlib.suppress(ProcessLookupError):
         syscalls.ptrace(_PTRACE_DETACH, pid, os.WSTOPSIG(status))

@@ -1,7 +1,8 @@
 """Converts between the two forms of a Service's endpoints: Endpoints and EndpointSlices.
 
 For a Service with a selector, the Endpoints are *filled* from the slices. For a Service without one, the
-Endpoints are *mirrored* into slices. These are pure functions, which `network.endpoints_mirroring` calls.
+Endpoints are *mirrored* into slices. These are pure functions. The controller that calls them and stores the
+results is `../endpoints_mirroring.py`.
 
 Source: Kubernetes' pkg/controller/endpoint and pkg/controller/endpointslicemirroring.
 """
@@ -50,12 +51,12 @@ def build_endpoints(
 ) -> Steps[core.Endpoints]:
     """Builds the Endpoints that correspond to a Service's slices. `existing` is the stored object.
 
-    A pod appears once, with its address in the Service's primary IP family. This is a generator that returns
-    its result (`Steps`). It yields between batches of work, so that the caller can let other tasks run.
+    A pod appears once, with its address in the Service's primary IP family. `Steps[X]` is a generator whose
+    return value is an X. It yields no values: each `yield` only lets the caller run other tasks.
     """
     built = core.Endpoints() if existing is None else core.Endpoints(metadata=existing.metadata)
     metadata = built.metadata
-    # The Service's labels, and two more that only slices have.
+    # The Endpoints get the same labels as the slices, except for the two that are deleted below.
     labels = slice_labels(service)
     metadata.namespace = service.metadata.namespace
     metadata.name = service.metadata.name
@@ -72,7 +73,7 @@ def build_endpoints(
         if pods:
             yield
         if service.spec.ports and not endpoint_slice.ports:
-            # These pods declare none of the Service's named target ports.
+            # The Service's targetPorts are names, and this slice's pods have no port with any of those names.
             continue
         ports = tuple(port.SerializeToString() for port in endpoint_slice.ports)
         for endpoint in endpoint_slice.endpoints[:]:
