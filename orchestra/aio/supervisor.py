@@ -1,8 +1,8 @@
 """Runs named background tasks, and logs, counts and restarts those that crash.
 
 Masters (control plane servers) and agents (the nodes' daemons, like the kubelet) run their long-lived tasks,
-such as controllers and pod workers, under a `Supervisor`. In log lines and in the name `ActorStatus`, "actor"
-just means a supervised task.
+such as controllers, under a `Supervisor`. In log lines and in the name `ActorStatus`, "actor" just means a
+supervised task.
 """
 
 import asyncio
@@ -83,6 +83,7 @@ class Supervisor:
     """Runs named tasks. One that crashes is restarted with back-off (100 ms to 30 s); the others continue.
 
     A task started with `restart=False` is essential: its crash makes `wait_for_failure()` raise.
+    `rng` is the source of the back-off's jitter.
     """
 
     def __init__(self, name: str, *, rng: random.Random | None = None) -> None:

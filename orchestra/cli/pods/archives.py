@@ -51,7 +51,7 @@ def pack(
     """Packs a file, or a directory with its content, under `name`. Symbolic links stay links.
 
     With `holes`, sparse files are packed in GNU tar's sparse format. Use it only for a receiver that knows
-    the format: other programs would unpack the list of data ranges as content.
+    the format: one that does not would unpack a corrupt file.
     Raises: OSError if the source cannot be read. Unreadable files inside it are skipped with a warning.
     """
     with tarfile.open(fileobj=to, mode="w|", bufsize=BLOCK_BYTES, format=tarfile.PAX_FORMAT) as archive:  # type: ignore[call-overload]
@@ -68,8 +68,8 @@ def pack(
                 else:
                     with path.open("rb") as file:
                         pieces = _data_ranges(file, member.size) if holes else [(0, member.size)]
-                        start = _mark_sparse(member, pieces) if pieces != [(0, member.size)] else b""
-                        archive.addfile(member, _FixedSizeReader(file, start, pieces, path))
+                        sparse_map = _mark_sparse(member, pieces) if pieces != [(0, member.size)] else b""
+                        archive.addfile(member, _FixedSizeReader(file, sparse_map, pieces, path))
             except OSError as error:
                 if path == source:
                     raise
@@ -132,10 +132,10 @@ def _mark_sparse(member: tarfile.TarInfo, pieces: list[tuple[int, int]]) -> byte
     # An empty piece at the end gives the size of the file.
     listed = [*pieces, (member.size, 0)]
     text = "".join(f"{number}\n" for number in (len(listed), *(n for piece in listed for n in piece)))
-    start = text.encode()
-    start += bytes(-len(start) % tarfile.BLOCKSIZE)
-    member.size = len(start) + sum(size for _, size in pieces)
-    return start
+    sparse_map = text.encode()
+    sparse_map += bytes(-len(sparse_map) % tarfile.BLOCKSIZE)
+    member.size = len(sparse_map) + sum(size for _, size in pieces)
+    return sparse_map
 
 
 class _FixedSizeReader:
@@ -173,10 +173,11 @@ def unpack(stream: ReadableStream, base: str, target: Path, warn: Callable[[str]
     """Unpacks the file or directory named `base` in the archive to `target`. Returns the number of entries.
 
     Nothing is written outside of `target`: links that lead out of it are skipped. Holes stay holes.
-    Existing regular files are replaced, but a directory is not replaced by a file. Devices, pipes, sockets
-    and the user's own links out of `target` are not replaced either.
-    Raises: OrchestraError for a name that would leave `target`. After all other entries are unpacked,
-    Reported (an error with several messages) if any entry was skipped because of an existing file.
+    Existing regular files are replaced. An entry is refused if its path already has a device, a pipe, a
+    socket, a symlink that points out of `target`, or a directory (unless the entry is a directory too).
+
+    Raises: OrchestraError for a name that would leave `target`. If entries were refused, the others are still
+    unpacked, and the exception `Reported` then lists the refused ones.
     """
     unpacker = _Unpacker(base, target, warn)
     count = 0
@@ -204,8 +205,8 @@ class _Unpacker:
         self.refused: list[str] = []
         # The local paths of those entries. Entries below them are skipped too.
         self._refused_paths: set[str] = set()
-        # The first spelling of each path, such as {"out/readme": "out/README"}, to detect names that collide
-        # on a case-insensitive disk. Paths are kept as text, because Path objects on Windows ignore case.
+        # Maps each case-folded path to the first path seen with it, as in {"out/readme": "out/README"}. This
+        # detects collisions on a case-insensitive disk. Paths are text, as Windows' Path ignores case.
         self._spellings: dict[str, str] = {}
 
     def _local_path(self, name: str) -> Path:
@@ -228,7 +229,7 @@ class _Unpacker:
         if local_path == self._target and member.isdir():
             _make_directory(local_path, member)
         elif local_path == self._target and member.isreg():
-            # The user chose this path, so write through a symlink or into a device there, as `cp` does.
+            # The user has named this path. If it is a symlink or a device, write into it as `cp` does.
             write_into(archive, member, local_path)
         # An earlier entry may be a link that leads out of the target.
         elif local_path != self._target and not _is_within(local_path.parent, self._target):
@@ -239,6 +240,7 @@ class _Unpacker:
             if local_path != self._target and local_path.name != posixpath.basename(
                 posixpath.normpath(member.name)
             ):
+                # `file_name_for` has changed a name that this operating system does not allow.
                 self._warn(f'{SYSTEM_NAME} has no file named like "{member.name}": it is {local_path}')
             self._create(archive, member, local_path)
 
@@ -257,15 +259,16 @@ class _Unpacker:
         mode = status.st_mode
         if stat.S_ISREG(mode) or (stat.S_ISDIR(mode) and member.isdir()):
             return False
-        found = kind_of_file(mode)
+        description = kind_of_file(mode)
         if stat.S_ISLNK(mode):
-            # `_create` makes no link that leads out of the target, so the user has made such a link.
+            # A link that points out of the target is the user's own, since `_create` never makes one. It is
+            # kept and reported, unless the entry is the very same link.
             if _is_within(local_path, self._target) or (
                 member.issym() and os.readlink(local_path) == member.linkname
             ):
                 return False
-            found = f"a link that leads out of {self._target}"
-        self.refused.append(f"{local_path}: is {found}: not replaced")
+            description = f"a link that leads out of {self._target}"
+        self.refused.append(f"{local_path}: is {description}: not replaced")
         return True
 
     def _create(self, archive: tarfile.TarFile, member: tarfile.TarInfo, local_path: Path) -> None:
@@ -356,7 +359,8 @@ def _write_file(archive: tarfile.TarFile, member: tarfile.TarInfo, path: Path) -
 def _descriptor_for(path: Path) -> int | None:
     """Returns the file descriptor that a path such as /dev/stdout stands for, or None for other paths.
 
-    Opening the path would fail for a socket, and truncate a file that the shell appends to.
+    The caller writes to that descriptor. Opening /dev/stdout again would fail if it is a socket, and would
+    truncate the file after a `>>` redirection.
     """
     for _ in range(_LINKS_MAX):
         if os.path.realpath(path.parent) in (f"/proc/{os.getpid()}/fd", "/dev/fd") and path.name.isdecimal():

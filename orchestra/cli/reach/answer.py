@@ -1,8 +1,9 @@
 """Evaluates NetworkPolicies for `orchestra can-reach`, and explains the result as text or as JSON data.
 
-A `Path` is one possible connection from a group of equivalent sources to a group of equivalent targets. A
-`TrafficEndpoint` is the source or the destination of a connection. Its `Role` says whether it is a pod, a
-node's ingress proxy, a node's DNS server, anything else on a node, or an address outside the cluster.
+A `Path` is one possible connection. It stands for all its `sources` and `targets`, which no policy can tell
+apart, such as the pods of one Deployment. A `TrafficEndpoint` is the source or the destination of a
+connection. Its `Role` says whether it is a pod, the proxy for Ingresses or the DNS server (Orchestra runs
+both on each node), anything else on a node, or an address outside the cluster.
 
 `PolicyEvaluator` returns a `SideVerdict` for each direction (egress at the source, ingress at the
 destination). Its `policies` are those that isolate the pod, and its `best_rule` is a `RuleMatch` for the rule
@@ -11,9 +12,9 @@ rule's `from` or `to`. A RuleMatch has the rule's closest `peer`, how well that 
 the rule allows the port (`has_port`).
 
 Nodes translate addresses, so a path has its connection twice: `leaving` as the egress policies see it, and
-`arriving` as the ingress policies see it. A connection's `version` is its IP version. `target.end` is the
-TrafficEndpoint at which a path ends. If the client connects to a node port or a hostPort, `target.entry` is
-that node and port.
+`arriving` as the ingress policies see it. A connection's `version` is its IP version. A target's `end` is the
+TrafficEndpoint that finally receives the connection. If the client dials a node port or a hostPort, the
+target's `entry` is the pair (TrafficEndpoint of the dialed node, dialed port).
 
 `cluster` holds the objects that the command has read, and its `note` adds a sentence to the report.
 """
@@ -61,6 +62,7 @@ class DirectionVerdict:
     reason: str
     # The first line gives the reason in words, and further lines show the nearest rule.
     lines: tuple[str, ...]
+    # The evaluator's result for this direction, which the fields above explain.
     side: SideVerdict = field(compare=False)
 
 
@@ -91,8 +93,9 @@ class ConnectionGroup:
 
 def evaluate_paths(cluster: ReachabilityReader, paths: Iterable[Path]) -> list[ConnectionGroup]:
     """Evaluates the paths and groups them by their verdicts. Dropped connections come first."""
-    # Policies written for Kubernetes allow its API on port 443 or 6443. Orchestra lets such an egress rule
-    # cover the real port of its API servers too, so the evaluator needs their addresses and ports.
+    # `api_servers` is needed because Orchestra treats an egress rule for port 443 or 6443 of an API server as
+    # also allowing the port on which that server really listens. `pods` would serve only to look up endpoints
+    # by IP address, and the paths already have their endpoints.
     evaluator = PolicyEvaluator(
         cluster.policies, pods=(), namespaces=cluster.namespaces, api_servers=cluster.api_servers
     )
@@ -212,8 +215,8 @@ def _describe_route(path: Path) -> str:
     if target.service:
         steps.append(f"service {name_of(target.service)}")
     if path.arriving.destination.role is not Role.POD or seen_source == path.leaving.source:
-        # There is no source address translation to report. An external client of a Service keeps its address
-        # only if it connects at the pod's own node, so the text says that.
+        # There is no source address translation to report. If an external client reaches a Service's pod on
+        # this path, it has connected to the node of that pod: any other node would have replaced its address.
         if (
             seen_source.role is Role.OUTSIDE
             and target.service

@@ -10,9 +10,12 @@ string" holds the masters' addresses and a token, with which a new master or age
 its own node.
 
 For each `remote`, `host` is its entry in the inventory, `facts` describes the machine, and `installed` is
-what Orchestra has set up there so far. It `has_moved` if its master advertises an address that the machine no
-longer has. `fleet.run_on` does some work on one host and returns whether it succeeded; a failure is shown,
-and excludes the host from the rest of the command. `fleet.cluster.run` runs `orchestra` on a master's host.
+what Orchestra has set up there so far. `remote.has_moved` is true if the host's master advertises an address
+that the machine no longer has. `fleet.run_on` does some work on one host and returns whether it succeeded. A
+failure is shown, and excludes the host from the rest of the command.
+
+`fleet.cluster.run` runs `orchestra` on a master's host. `wait_until_in_cluster` waits until a master is a
+Raft voter, or until an agent's node is Ready.
 """
 
 import json
@@ -52,12 +55,12 @@ class Launch:
     changes: RollingChanges
     # The backup from which a new cluster is restored, if there is one.
     restore: FleetRestore | None = None
-    # The (SSH target, port) of each host that this command has read from an inventory file. For these hosts,
-    # node labels that an earlier run has set are removed if the file no longer lists them. Other hosts keep
-    # theirs, because a user who names a host on the command line need not repeat its labels.
+    # The (SSH host name, port) of each host that this command has read from an inventory file. If an earlier
+    # run has set a node label that the file no longer lists, it is removed. A host that is named only on the
+    # command line keeps its labels, because the user need not repeat them there.
     hosts_in_file: Collection[tuple[str, int]] = ()
-    # The notes about which init system (such as systemd) runs Orchestra that were printed already. Many hosts
-    # give the same note, and it is printed only once.
+    # `remote.restart` returns a note for the user that names the host's init system, such as systemd. These
+    # are the notes printed so far, so that none is printed twice.
     _shown_init_notes: set[str] = field(default_factory=set)
 
     async def check(self, masters: int, *, fix: bool) -> None:
@@ -83,6 +86,7 @@ class Launch:
                 f"{advice}"
             )
         if self.restore is not None:
+            # Raises if the hosts already have a cluster, unless that comes from an interrupted restore.
             await self.restore.check(fleet)
         roles = plans.assign_roles([each.host.roles for each in fleet.remotes], masters)
         for each, host_roles in zip(fleet.remotes, roles, strict=True):
@@ -132,6 +136,7 @@ class Launch:
 
         await self.fleet.run_on_each(findings_by_host, fix_host)
         await self.changes.reboot(to_reboot)
+        # Read `facts` and `installed` again, since the fixes have changed the hosts.
         await self.fleet.inspect()
 
     async def describe(self) -> None:
@@ -169,8 +174,8 @@ class Launch:
         await fleet.run_on_each(fleet.remotes, self._prepare)
         # If DHCP has given masters new addresses, repair that first: all later steps need a Raft quorum.
         have_moved = await readdress_masters(fleet)
-        # Restart agents with the masters' current addresses: all if masters have just moved, and otherwise
-        # only those that are stopped or not Ready, since they may have missed an earlier move.
+        # Restart agents with the masters' current addresses. If no master has just moved, this restarts only
+        # the agents that are stopped or not Ready, since they may have been offline during an earlier move.
         await redirect_agents(fleet, all_agents=have_moved)
         masters = [each for each in fleet.remotes if MASTER in _missing_roles(each)]
         if is_new and not await fleet.run_on(masters.pop(0), self._bootstrap):
@@ -180,7 +185,7 @@ class Launch:
         await fleet.run_on_each(
             [each for each in fleet.working if AGENT in _missing_roles(each)], partial(self._join, AGENT)
         )
-        # Agents restart first, then masters. The elected leader is last, so that leadership moves only once.
+        # Agents restart first, then masters. The Raft leader is last, so that leadership moves only once.
         for remote in await fleet.in_restart_order(
             each for each in fleet.working if _outdated_settings(each)
         ):
@@ -189,6 +194,7 @@ class Launch:
             ):
                 return
         if self.restore is not None:
+            # Removes the backup's nodes that are not among the hosts, and restores the persistent volumes.
             await self.restore.finish(fleet)
         await fleet.run_on_each(fleet.remotes, self._finish)
 
@@ -218,6 +224,7 @@ class Launch:
             # Makes it the release that the host runs.
             await releases.switch(remote.shell, release)
             remote.installed = replace(remote.installed, release=release)
+            # The host joins later, in `install`. Until then, this is its progress line.
             remote.show_step("waits for its turn")
         await ensure_haproxy(self.bundles, remote)
         if MASTER in await _stopped_roles(remote) and not remote.has_moved:
@@ -242,7 +249,8 @@ class Launch:
         """Starts a role with a single-use join string, and afterwards removes that from its settings."""
         cluster = self.fleet.cluster
         settings = remote.desired_settings(role)
-        if role not in remote.installed.settings:
+        is_first_attempt = role not in remote.installed.settings
+        if is_first_attempt:
             await self._free_name(remote.name, role)
         join_string = await cluster.run(
             "token", "create", f"--role={role}", "--uses=1", "--ttl=1h", f"--description={remote.name}"
@@ -250,7 +258,7 @@ class Launch:
         await self._start(remote, role, {**settings, "join": join_string.strip()})
         await cluster.wait_until_in_cluster(remote.name, role)
         if role == AGENT and self.restore is not None:
-            # In a restored cluster, the node's Ready condition may come from the backup.
+            # The restored Node object may still say Ready from the time of the backup, so wait for the agent.
             await cluster.wait_until_connected(remote.name)
         await remote.configure(role, settings)
 
@@ -284,7 +292,7 @@ class Launch:
 
 
 async def _run_fix(remote: RemoteHost, finding: Finding) -> bool:
-    """Runs a finding's fix on a host, and returns whether it worked.
+    """Runs the shell script `finding.fix` on a host, and returns whether it worked.
 
     A failure is only a warning: the next check decides whether the host can do without the fix.
     """
@@ -325,13 +333,11 @@ def _outdated_settings(remote: RemoteHost) -> dict[str, Settings]:
 
     That is a role whose settings have changed, or any role if the host's last change was interrupted.
     """
-    # `installed.fallback` is the release to roll back to. It is set before a restart with a new release or
-    # new settings, and cleared after the host's health check or the rollback.
     installed = remote.installed
+    # The host records a release to roll back to (`fallback`) only while a change is in progress.
+    was_interrupted = bool(installed.fallback)
     wanted = {role: remote.desired_settings(role) for role in ROLES if installed.has_joined(role)}
-    return {
-        role: new for role, new in wanted.items() if installed.fallback or new != installed.settings[role]
-    }
+    return {role: new for role, new in wanted.items() if was_interrupted or new != installed.settings[role]}
 
 
 async def _stopped_roles(remote: RemoteHost) -> list[str]:

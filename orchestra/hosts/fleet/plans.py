@@ -38,8 +38,8 @@ class Installation:
 
     # The current release, or "" if there is none.
     release: str = ""
-    # The release to roll back to. It is set before a restart with a new release or new settings, and cleared
-    # after the health check or the rollback. A later command that finds it set knows of an interruption.
+    # The release to roll back to. It is set only while the host restarts with a new release or new settings.
+    # So if it is set when a command begins, an earlier command was interrupted during such a restart.
     fallback: str = ""
     # The content of each installed role's configuration file, by role.
     settings: Mapping[str, Settings] = field(default_factory=dict)
@@ -84,7 +84,7 @@ class ListedMaster(NamedTuple):
 def target_and_port(host: InventoryHost) -> tuple[str, int]:
     """Returns the host name and port for SSH.
 
-    Two different machines can have the same pair, but only if they are behind different jump hosts.
+    The pair is not always unique: two machines behind different SSH jump hosts may both be 10.0.0.5:22.
     """
     return host.target, host.port
 
@@ -138,8 +138,9 @@ def assign_roles(requested: Sequence[Collection[str]], masters: int = 0) -> list
     """Returns the roles of each host, given the roles that the inventory requests for each.
 
     Hosts without a role become agents. As many of them as are needed for a total of `masters` also become
-    masters, in their order. If `masters` is 0 and the inventory names no master, there are three, or one if
-    fewer than three hosts are available. Two would be worse than one: both have to run for a majority.
+    masters, in their order. If `masters` is 0, the total is the number of hosts that request that role. If
+    none does, it is three, or one if fewer than three hosts have no role. Two would be worse than one: both
+    have to run for a majority.
 
     Raises: OrchestraError.
     """
@@ -163,8 +164,7 @@ def settings_of(role: str, host: InventoryHost, address: str) -> Settings:
     common = {"name": host.name, "data-dir": DATA_DIRS[role]}
     if role == AGENT:
         # Without a fixed address, the agent detects its machine's address, and follows changes of it.
-        # `agent_flags` has the inventory's settings, without the node labels that a node may not set itself.
-        # `launch.py` puts those labels on the Node with an administrator's rights.
+        # `agent_flags` returns `host.agent`, less the node labels that a node may not set on itself.
         return {**common, **({"address": host.address} if host.address else {}), **agent_flags(host)}
     wildcard_address = "::" if ":" in address else "0.0.0.0"
     return {
@@ -185,7 +185,7 @@ def why_unchangeable(host: InventoryHost, installed: Installation) -> str:
         if role not in host.roles:
             return f"it is installed as {role}, and the inventory does not give it that role"
         folder = installed.settings[role].get("data-dir")
-        if folder != settings_of(role, host, "")["data-dir"]:
+        if folder != settings_of(role, host, address="")["data-dir"]:
             return f"its {role} keeps its data in {folder}, and the inventory names another folder"
     return ""
 
@@ -208,7 +208,7 @@ def restart_rank(name: str, members: Mapping[str, ListedMaster]) -> int:
 def masters_blocking_stop(name: str, members: Mapping[str, ListedMaster]) -> list[str]:
     """Returns the unhealthy masters that have to recover before the named host may stop.
 
-    A host without a healthy master may always stop, because that costs no vote.
+    The list is empty if the host runs no master or an unhealthy one, as stopping it cannot break the quorum.
     """
     if name not in members or not members[name].is_healthy:
         return []

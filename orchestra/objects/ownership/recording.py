@@ -5,7 +5,7 @@ The terms are:
 - entries: the parsed metadata.managedFields, a map from each owner (manager and operation) to its fields;
 - pack: the compressed bytes in which the store keeps the entries (see `packing`);
 - scope: the field manager, form, subresource and Unix time (`seconds`) of a write;
-- form: a kind in one API version, such as Deployment in apps/v1, with its conversions to the stored version;
+- form: an object that describes a kind in one API version, such as Deployment in apps/v1;
 - internal write: a write by Orchestra's own controllers or agents (the nodes' daemons, like the kubelet). Its
   scope has no manager;
 - live: the currently stored object, or its pack.
@@ -40,8 +40,8 @@ _RESET: Final = meta.ManagedFieldsEntry()
 def pack_after_write(scope: WriteScope, new: ApiObject, old: ApiObject | None) -> bytes:
     """Returns the pack that an object has after a create (`old` is None), an update or a patch.
 
-    An existing object without entries gets none until its first apply. An object loses all entries if they
-    grow too large.
+    As in Kubernetes, an existing object without entries gets none from an update or a patch, but only from a
+    server-side apply. An object loses all entries if they grow too large.
     """
     live = b"" if old is None else packing.pack_of(old.metadata)
     # Writes to subresources and internal writes cannot set metadata.managedFields themselves.
@@ -86,22 +86,23 @@ def pack_after_write(scope: WriteScope, new: ApiObject, old: ApiObject | None) -
 def pack_kept_by_internal_status_write(old: ApiObject) -> bytes | None:
     """Returns the object's pack if an internal write of its status leaves the pack unchanged, or else None.
 
-    Most writes in a cluster are internal status writes. As long as no manager owns a part of the status, they
-    cannot take a field from anybody, and so are not recorded.
+    Most writes in a cluster are internal status writes, so it saves time not to record them. That is done
+    only while no manager owns a field of the status, because a write would have to take it from that manager.
     """
     live = packing.pack_of(old.metadata)
     return live if _has_no_status_owner[live] else None
 
 
 def _check_no_status_owner(pack: bytes) -> tuple[bool, int]:
-    """Returns whether a pack has entries but none for the status subresource, and its size for the cache."""
+    """Returns whether a pack has entries but none for the status subresource, and the pack's length."""
     entries = packing.unpacked(pack)
-    # A corrupt pack unpacks to no entries. Return False for it, so that the write does not keep that pack.
+    # `entries` is also empty for a corrupt pack, which the caller must not keep.
     return bool(entries) and not any(owner.subresource == "status" for owner in entries), len(pack)
 
 
-# `memo[argument]` returns the function's cached result. The number is the cache's limit in bytes.
-_has_no_status_owner: Final = Memo(_check_no_status_owner, 128 << 10)
+# A `Memo` caches a function that returns (result, size in bytes). `memo[argument]` returns only the result,
+# and the sizes count towards `bytes_max`.
+_has_no_status_owner: Final = Memo(_check_no_status_owner, bytes_max=128 << 10)
 
 
 def _entries_from_client(metadata: meta.ObjectMeta, live: bytes) -> Entries | None:
@@ -126,7 +127,7 @@ def _entries_from_client(metadata: meta.ObjectMeta, live: bytes) -> Entries | No
 
 def pack_from_webhook(metadata: meta.ObjectMeta, otherwise: bytes) -> bytes:
     """Returns the pack of the entries in a mutating webhook's result, or `otherwise` if they are invalid."""
-    sent = _entries_from_client(metadata, b"") if metadata.managedFields else {}
+    sent = _entries_from_client(metadata, live=b"") if metadata.managedFields else {}
     try:
         return otherwise if sent is None else packing.packed(sent)
     except packing.PackTooLarge:
@@ -163,13 +164,13 @@ def _first_pack(key: tuple[str, Any, Any, bytes]) -> tuple[bytes, int]:
     The key has the manager, a weak reference to the form, the message class, and the serialized object.
     """
     manager, form, message, data = key
-    # `form_of` looks up the API versions of existing entries, and a new object has none.
+    # `form_of` is needed only for existing entries, which may be in other API versions. There are none here.
     scope = WriteScope(manager, form(), subresource="", seconds=0, form_of=lambda _: None)
     pack = packing.packed(entries_after_update(scope, {}, None, message.FromString(data)))
     return pack, len(data) + len(pack)
 
 
-_first_packs: Final = Memo(_first_pack, 256 << 10)
+_first_packs: Final = Memo(_first_pack, bytes_max=256 << 10)
 
 
 def _check_size(obj: ApiObject, pack: bytes) -> bytes:

@@ -1,4 +1,4 @@
-"""The API strategy for DeviceClass: its validation, and the descriptions of its fields.
+"""The API server's rules for DeviceClass: its validation, and the descriptions of its fields.
 
 A DeviceClass is a category of devices that ResourceClaims can request (dynamic resource allocation). The base
 class in `strategy.py` documents each attribute and hook of a strategy.
@@ -35,7 +35,7 @@ class DeviceClassStrategy(Strategy[resource.DeviceClass]):
 
         validate_selectors(errors, obj.spec.selectors, "spec.selectors")
         for index, config in enumerate(obj.spec.config):
-            # The error path omits `deviceConfiguration`, because that field is inlined in JSON and YAML.
+            # Only the protobuf message has the level `deviceConfiguration`. Error paths follow the JSON form.
             validate_configuration(errors, config.deviceConfiguration, f"spec.config[{index}]")
         if obj.spec.HasField("extendedResourceName"):
             # This records an error unless the value has the syntax of a label key.

@@ -65,17 +65,17 @@ def _join(arguments: JoinArguments) -> None:
     finally:
         # `only_own_master` is set for a node that has joined before and now has no join string, so that
         # nothing authenticates the master. The master must then run on this machine, as root or as the
-        # agent's user. The owner of the master's socket is checked after the call, whatever its result,
-        # because the kernel reports the inode 0 for a socket until a process has called accept() for it.
+        # agent's user. That is checked only after the call, because the master's socket has no inode until
+        # the master has accepted the connection.
         owner = peer_socket_owner(*channel.socket_addresses) if arguments.only_own_master else None
         channel.close()
         if arguments.only_own_master and (
             owner is None or not owner.inode or owner.uid not in (0, os.geteuid())
         ):
             raise BlockingCallError("another user's program, or none, answers there")
-    # `next_key` is the key that has just been certified. It now becomes the node's key. The file `state`
-    # holds the JoinState. `joined_by` is the join token's id, or the masters' addresses if there is no token.
-    # It is stored so that the agent can tell later that the user has given it a new token.
+    # `files.next_key` has the key that has just been certified, which now becomes the node's key.
+    # `files.state` has the JoinState, whose `joined_by` identifies the join token, if one was used. A later
+    # start of the agent compares it with its configured token, to notice that the user has supplied another.
     files.state.unlink(missing_ok=True)
     files.write(files.key, files.next_key.read_bytes())
     files.save(
@@ -87,11 +87,10 @@ def _join(arguments: JoinArguments) -> None:
 
 def main() -> JoinExitCode:
     """Joins as standard input specifies, prints the reason for a failure, and returns the exit code."""
-    # A master requires no credentials from a local process of its own Unix user, unless that process has
-    # lowered its RLIMIT_LOCKS, which serves only as a marker. The agent sets the marker, because it relays
-    # other programs' connections, which must not get that access. This subprocess has inherited the marker,
-    # and removes it so that it can join without credentials.
-    tag_as_relay(False)
+    # A master accepts local processes of root or of its own Unix user without credentials. The node agent
+    # gives up that privilege by tagging itself as a relay, because it opens connections for others, as in
+    # port-forward. This subprocess has inherited the tag, and removes it to be able to join without a token.
+    tag_as_relay(is_relay=False)
     try:
         _join(JoinArguments(*json.load(sys.stdin)))
     except BlockingCallError as error:

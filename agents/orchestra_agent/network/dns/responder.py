@@ -1,8 +1,8 @@
 """Builds the cluster DNS server's reply to a query that is not in the reply cache. `server.py` calls it.
 
 Names of the cluster are looked up in the zone (`zone.py`), and all others go to the forwarder, which asks the
-machine's resolvers. A reply that needs no waiting is stored in the reply cache together with its
-*dependencies*: the Services, namespaces or addresses whose change invalidates it.
+machine's resolvers. A reply from the zone or from the forwarder's cache is stored in the reply cache with its
+*dependencies*: the Services, namespaces or IP addresses that it is about. A change to one of them removes it.
 """
 
 import asyncio
@@ -29,8 +29,8 @@ REPLY_CACHE_BYTES_PER_SERVICE = 300
 _ALIASES_MAX: Final = 8
 # No record that the zone returns is smaller. This bounds the number of records that are built for a reply.
 _SMALLEST_RECORD_BYTES: Final = 14
-# A dependency that a timer invalidates after `DnsServerSettings.reuse_s`, for replies that may be reused only
-# briefly.
+# The dependency of replies that may be reused only briefly. A timer removes them all from the cache after at
+# most `DnsServerSettings.reuse_s` seconds.
 _SHORT_LIVED: Final = object()
 _NXDOMAIN: Final = DnsAnswer(RCODE.NXDOMAIN)
 
@@ -96,31 +96,35 @@ class DnsResponder:
         )
         # A question instead of an answer means that the name is outside of the cluster's zone.
         if isinstance(answer, DnsQuestion):
-            cached = self._forwarder.cached(answer)
+            forwarded = answer
+            cached = self._forwarder.cached(forwarded)
+            # With the machine's search domain "lan", `without_search_domain` turns "a.b.lan" into "a.b".
             if any(
                 self._zone.is_cluster_name(each.name)
-                for each in self._forwarder.without_search_domain(answer)
+                for each in self._forwarder.without_search_domain(forwarded)
             ):
                 # This is a fully qualified name of the cluster with a search domain of the machine appended.
                 # Pods ask for such names because they try the search list first (ndots:5). They are never
                 # forwarded.
                 cached = _NXDOMAIN
             if cached is None:
-                return self._forward(query, aliases, answer, limit, client)
-            answer = self._keep_search_going(answer, cached)
+                return self._forward(query, aliases, forwarded, limit, client)
+            answer = self._keep_search_going(forwarded, cached)
         # An answer that is not authoritative comes from a resolver, and its TTLs count down. The zone returns
         # multiple records in random order, which has to vary between replies.
         if not answer.authoritative or len(answer.records) > 1:
             dependencies.add(_SHORT_LIVED)
         reply = _encode(query, aliases, answer, limit)
         self._clear_cache_if_full()
-        # The zone gives the dependency None for an answer that no Service affects. Storing it wastes memory,
-        # but one dependency must remain, because the cache counts a query's bytes only with its dependencies.
+        # None is a dummy dependency, for an answer that no Service affects. Drop it to save memory, unless it
+        # is the only one: the cache adds a query's length to `size_bytes` once for each dependency, so a
+        # query without any would not count towards the size limit.
         if dependencies != {None}:
             dependencies.discard(None)
-        # The first two bytes of a message are its id, which differs for each query. The tuple gives a TCP
-        # query its own entry, because its reply may be longer than over UDP.
-        self._replies.put((data[2:],) if tcp else data[2:], reply[2:], dependencies)
+        # The first two bytes of a message are its id, which differs for each query. A TCP query's key is
+        # wrapped in a tuple so that it differs from the UDP key, because a TCP reply may be longer.
+        cache_key = (data[2:],) if tcp else data[2:]
+        self._replies.put(cache_key, reply[2:], dependencies)
         if _SHORT_LIVED in dependencies and self._expiry_timer is None:
             self._expiry_timer = asyncio.get_running_loop().call_later(
                 self._reuse_s, self._expire_short_lived
@@ -183,10 +187,9 @@ class DnsResponder:
         """
         if answer.code != RCODE.SERVFAIL:
             return answer
-        name = question.name
-        # The same question with each of the machine's search domains removed that its name ends in.
+        labels = question.name
         unsuffixed = self._forwarder.without_search_domain(question)
-        starts_with_cluster_name = any(self._zone.is_cluster_name(name[:end]) for end in range(len(name)))
+        starts_with_cluster_name = any(self._zone.is_cluster_name(labels[:end]) for end in range(len(labels)))
         # `has_answer` is true if the forwarder's cache has an answer, even an expired one.
         if starts_with_cluster_name or any(map(self._forwarder.has_answer, unsuffixed)):
             return _NXDOMAIN

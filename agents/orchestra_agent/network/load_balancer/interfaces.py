@@ -30,7 +30,7 @@ class Interfaces:
             links = {link.ifindex: link for link in kernel.links() if link.is_ethernet}
             routes = [route for route in kernel.routes() if not route.to.is_link_local]
         # A directly connected network (`to`) has a route without a gateway (`via`). Default routes do not
-        # count, nor do Orchestra's own routes to pods, which have their own routing protocol number.
+        # count, nor do the routes that Orchestra has added (`ip route show proto 79`).
         networks = tuple(
             (route.to, links[route.link])
             for route in sorted(routes, key=lambda route: (-route.to.prefixlen, route.metric))
@@ -42,7 +42,7 @@ class Interfaces:
         return cls(networks, frozenset(ip for ip in local if any(ip in network for network, _ in networks)))
 
     def link_for(self, address: bytes) -> Link | str:
-        """Returns the interface for a packed address, or a sentence that says why there is none."""
+        """Returns the interface for an IP address of 4 or 16 bytes, or else why there is none."""
         ip = ip_address(address)
         if ip in self.own:
             return "it is the machine's own address. Take it out of --load-balancer-pool"

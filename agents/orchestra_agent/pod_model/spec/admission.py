@@ -50,8 +50,8 @@ def unsupported_pod_failure(
     isolation: `namespaces` if containers get Linux namespaces, or `host` if they are plain processes.
     own_network: whether the pod gets a network namespace.
     unsupported: for each security feature, why the node does not support it, or "".
-    id_count: if an unprivileged agent runs in a user namespace, the number of uids that are mapped in it,
-        and otherwise 0. A pod's runAsUser may be any uid below this number.
+    id_count: how many uids, counted from 0, an unprivileged agent can run containers as. These are the uids
+        of the user namespace in which the agent runs. It is 0 for an agent without such a namespace.
     """
     if pod.spec.os.name not in ("", "linux"):
         return "PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS"
@@ -62,14 +62,14 @@ def unsupported_pod_failure(
     if unsupported.user_namespaces and has_user_namespace(pod.spec):
         return "NodeIsolation", f"cannot make {USER_NAMESPACE_REQUIREMENT}: {unsupported.user_namespaces}"
     # `missing` names a feature that the pod needs and this node lacks, such as "privileged" or
-    # "runAsUser 1000". The function takes the agent's uid as a string, and expects "" for root.
-    missing = first_unmet_requirement(
-        runtime_requirements(pod), isolation, str(agent_uid) if agent_uid else "", str(id_count)
-    )
+    # "runAsUser 1000".
+    unprivileged_uid = str(agent_uid) if agent_uid else ""
+    missing = first_unmet_requirement(runtime_requirements(pod), isolation, unprivileged_uid, str(id_count))
     if missing:
         why = "has no namespaces" if isolation == "host" else "runs as an ordinary user"
         return "NodeIsolation", f"this node's agent {why}: it cannot provide {missing}"
-    # A pod is confined if its Kubernetes namespace enforces a Pod Security level.
+    # A pod is confined if it was created in a namespace that enforces Pod Security `baseline` or
+    # `restricted`.
     if is_confined(pod) and not own_network and not pod.spec.hostNetwork:
         return "NodeIsolation", "this node has no pod network, and Pod Security forbids sharing the node's"
     for sysctl in pod.spec.securityContext.sysctls:

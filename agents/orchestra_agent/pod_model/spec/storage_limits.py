@@ -15,7 +15,10 @@ STORAGE = "ephemeral-storage"
 
 
 def volume_limits(pod: core.Pod) -> dict[str, int]:
-    """Returns the sizeLimit in bytes of each emptyDir on disk. The kernel limits volumes in memory."""
+    """Returns the sizeLimit in bytes of each emptyDir on disk.
+
+    An emptyDir with the medium Memory is left out: it is a tmpfs, whose size the kernel enforces.
+    """
     limits = {}
     for volume in pod.spec.volumes:
         empty_dir = volume.volumeSource.emptyDir
@@ -44,8 +47,8 @@ def exceeded_limit_message(
     for name, limit in volume_limits(pod).items():
         if 0 < limit < volumes.get(name, 0):
             return f'Usage of EmptyDir volume "{name}" exceeds the limit "{quantity_of_bytes(limit)}". '
-    # The pod as a whole has no limit if one of its containers has none. `pod_limits` then omits the resource.
-    # Both `pod_limits` and `amounts_of` return storage in bytes.
+    # The pod's limit is the total of its containers' limits. If one container has no storage limit, neither
+    # has the pod, and the key is missing. Both `pod_limits` and `amounts_of` return storage in bytes.
     limit = pod_limits(pod.spec).get(STORAGE, 0)
     if 0 < limit < total:
         quantity = quantity_of_bytes(limit)

@@ -3,9 +3,10 @@
 An agent is Orchestra's kubelet. The usage serves the metrics API. The sockets help to explain to a user why
 a Service does not answer, as when its pods listen on another port.
 
-The leading control plane server sends a Measure message in the agent's session, a long-lived gRPC stream
-whose outgoing queue is its `outbox`. The agent answers with a UsageReport in a separate call, PushUsage. A
-query's `detail` selects what is measured: RATES for the pods' current usage, or TOTALS for the raw counters.
+The elected leader of the control plane servers sends a Measure message in the agent's session, a long-lived
+gRPC stream whose outgoing queue is its `outbox`. The agent answers with a UsageReport in a separate call,
+PushUsage. A query's `detail` selects what is measured: RATES for the pods' current usage, or TOTALS for the
+CPU time that they have used so far and their memory.
 """
 
 import asyncio
@@ -17,7 +18,7 @@ from orchestra.control.agents.session import AgentSession
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import metrics_v1_pb2 as metrics
 
-# The timeout of a query. An agent may need one second to answer, since it computes rates from two samples.
+# The timeout of a query. An answer with RATES may take a second, as the agent needs two samples for a rate.
 ANSWER_SECONDS: Final = 4.0
 
 
@@ -39,7 +40,8 @@ class UsageQueries:
 
     async def ask_sockets(self, session: AgentSession, uids: Collection[str]) -> agent.UsageReport | None:
         """Returns the sockets on which the given pods listen, or None if the agent answers too late."""
-        # An agent before 0.6.0 ignores `sockets_of` and reports usage instead, for which TOTALS is cheapest.
+        # Agents older than Orchestra 0.6.0 ignore `sockets_of` and measure usage instead. With TOTALS they
+        # at least need not wait for a second sample.
         return await self._ask(session, agent.Measure(detail=metrics.TOTALS, sockets_of=sorted(uids)))
 
     async def _ask(self, session: AgentSession, measure: agent.Measure) -> agent.UsageReport | None:

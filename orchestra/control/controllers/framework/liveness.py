@@ -33,8 +33,8 @@ class NodeState:
     last_message_ns: int
     # The deadline for a new agent process to connect, if the disconnected one is known to be restarting.
     restarting_until_ns: int | None = None
-    # While the machine is shutting down and its agent is still connected: when its critical pods are evicted,
-    # and when it will be down.
+    # Set during a graceful node shutdown, while the agent is still connected. It has two deadlines: for
+    # evicting the system-critical pods, which go last, and for the machine to be down.
     shutdown: ShutdownDeadlines | None = None
     # Whether the agent announced that it or its machine is stopping, so that its absence is not a crash.
     is_leaving: bool = False
@@ -53,7 +53,8 @@ class Liveness:
     """The connection states of all nodes. Subscribers are called synchronously, so they must not block."""
 
     def __init__(self) -> None:
-        # Since when agents can connect. None means not yet, and 0 means since the master's start.
+        # When this master began to accept agents' connections, or None if it does not accept them yet. The
+        # server of the sessions overwrites the initial 0.
         self.opened_ns: int | None = 0
         # The last time at which a node connected that had not been connected to this leader before. The
         # nodes that have yet to connect then get more time, because many connecting agents delay each other.
@@ -61,13 +62,12 @@ class Liveness:
         # In a large cluster, heartbeats are sent less often, so an agent notices later that its master is
         # gone. This is that additional delay, which timeouts for an agent's return have to allow for.
         self.slack_ns = 0
-        # An agent that reaches no master for `ControllerSettings.node_lease_ms` (its "lease") kills its
-        # StatefulSet pods, so that they can safely be replaced on other nodes. In a large cluster, the leader
-        # grants longer leases. This is an upper bound on the extra time in any lease that has not expired.
+        # An agent that reaches no master for `ControllerSettings.node_lease_ms` kills its StatefulSet pods,
+        # so that they can safely be replaced on other nodes. In a large cluster, the leader allows agents
+        # extra time. This is the most that any agent may still have, so controllers wait that much longer.
         self.lease_extension_ns = 0
-        # Whether all masters had been shut down cleanly before this master became the leader. If so, the
-        # controller that replicates volumes to a second node treats a node that has not connected yet as shut
-        # down cleanly too, rather than as crashed.
+        # Whether all masters had been shut down cleanly before this master became the leader. If so, a node
+        # that has not connected yet was probably shut down with them, and has not crashed.
         self.after_planned_stop = False
         self._states: dict[str, NodeState] = {}
         self._subscribers: list[Callable[[str], None]] = []

@@ -20,18 +20,18 @@ class ControllerSettings:
     # How long a lost node keeps its pods before they are evicted. An agent needs less time than this to
     # reconnect to another master.
     node_eviction_grace_ms: int = 400
-    # An agent that reaches no master for this long kills its StatefulSet pods (those with the annotation
-    # orchestra.dev/at-most-one: "true"). Their replacements wait for that, so no such pod runs on two nodes.
+    # An agent that reaches no master for this long kills its StatefulSet pods. The controllers wait longer
+    # than this before they replace such a pod, so it never runs on two nodes. No Lease object is involved.
     node_lease_ms: int = LEASE_MS
     # How long agents have to connect after the master has started, or after a disruption has ended.
     startup_grace_ms: int = 10_000
-    # In a cluster with more nodes than this, agents' connections are spread over all masters, and agents send
-    # heartbeats less often.
+    # In a cluster with more nodes than this, agents connect to any master instead of only to the leader, and
+    # send heartbeats less often.
     large_nodes: int = 100
     # During a disruption, the pods of only one node are evicted in each such interval.
     disrupted_eviction_interval_ms: int = 10_000
-    # While at least this many nodes are lost, their pods are removed from all EndpointSlices at once. With
-    # fewer, each pod is first marked as not ready, which takes one write for each pod.
+    # Normally a lost node's pods leave the EndpointSlices after each pod's status is written as not ready.
+    # While at least this many nodes are lost, their pods are removed without waiting for those writes.
     many_lost_nodes: int = 16
     # Above this rate of EndpointSlice writes, further changes of a Service's endpoints are batched.
     slice_writes_per_second: int = 100

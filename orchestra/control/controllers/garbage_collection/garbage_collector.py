@@ -74,13 +74,13 @@ class GarbageCollector:
         self.queue: WorkQueue[ObjectKey] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self._apis = apis
-        # `on_unwatched` is called for each cached remote object when the watch of its kind is stopped.
         apis.on_change = self._changed
         apis.on_kind_listed = self._remote_kind_listed
+        # When a remote kind is no longer watched, its objects leave the cache, and `on_unwatched` is called
+        # with each. An owner may have been waiting for that object's deletion.
         apis.on_unwatched = self._queue_waiting_owners
-        # `subscribe_all` below calls `_changed` before it returns, so this attribute must already exist.
-        # Those calls find no owners in it. That is harmless, because the controller checks all objects
-        # (`all_keys`) when it starts.
+        # This empty value is temporary: `subscribe_all` below already calls `_changed`, which reads it. What
+        # those calls miss is made up for when the controller starts and queues `all_keys()`.
         self._caches: Mapping[Kind, Informer] = {}
         # For each kind of which an object has had an owner: the (group, kind) of those owners. Only the
         # caches of these kinds are searched for dependents.
@@ -173,6 +173,7 @@ class GarbageCollector:
         kind = kinds.in_group(*_group_and_kind(reference))
         if kind is None:
             return self._apis.kind_named(*_group_and_kind(reference))
+        # A built-in kind with an apiVersion that is not served counts as unknown.
         return None if kind.is_built_in else kind
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
@@ -220,7 +221,7 @@ class GarbageCollector:
                 self._with_unknown_owner.pop(name, None)
 
     def _queue_waiting_owners(self, dependent: ApiObject) -> None:
-        """Queues those owners of a dependent whose deletion waits, because it may have been their last."""
+        """Queues a dependent's owners that are waiting for their dependents, since none may be left now."""
         for reference in dependent.metadata.ownerReferences[:]:
             owner = self._cached_owner(dependent, reference)
             if owner is not None and awaits_dependents(owner.metadata):
@@ -261,7 +262,7 @@ class GarbageCollector:
             return state
         kind = self._kind_named(reference)
         if kind is None:
-            # The kind belongs to another system, or this process has not seen its definition yet.
+            # No such kind exists in the cluster, or this process has not seen its definition yet.
             self._with_unknown_owner.setdefault(_group_and_kind(reference), {})[_key(obj)] = None
             return OwnerState.PRESENT
         if kind.namespaced and not obj.metadata.namespace:
@@ -269,7 +270,8 @@ class GarbageCollector:
             return OwnerState.PRESENT
         cache = None if isinstance(kind, RemoteKind) else self._caches.get(kind)
         if cache is not None and not cache.synced.is_set():
-            # The cache of a new kind will report no event for an owner that is deleted before its first list.
+            # If the owner is deleted before this cache's initial list, no deletion event will ever queue the
+            # dependent. So check it again soon.
             self.queue.add_after(_key(obj), _UNSYNCED_RETRY_SECONDS)
         try:
             live = await self._store_for(kind).get(
@@ -294,8 +296,8 @@ class GarbageCollector:
             return DONE
         if awaits_dependents(obj.metadata):
             await self._reconcile_owner(obj)
-            # Each removed dependent queues the owner, whose plan reads all dependents. So a cooldown delays
-            # the owner's next reconcile, and the more dependents it has, the longer.
+            # Each deletion of a dependent queues the owner again, and each such reconcile reads all remaining
+            # dependents. To avoid quadratic work, the pause before the next one grows with their number.
             return ReconcileResult(cooldown_ns=cooldown_ns_for(self._count_dependents(obj.metadata.uid)))
         owners = {
             reference.uid: await self._confirmed_state(obj, reference)
@@ -315,19 +317,19 @@ class GarbageCollector:
         # `plan.finish` is the finalizer to remove from the owner, or "". `plan.orphan` has the dependents
         # that lose their reference to it, and `plan.queue` has the dependents to reconcile.
         if plan.finish:
-            # Before the finalizer is removed, all caches must catch up, including the list of custom kinds.
-            # Otherwise a dependent that they do not show yet would later be deleted instead of orphaned.
-            # `defined` keeps that list in step with the CustomResourceDefinitions.
+            # Before the finalizer is removed, all caches must catch up. Otherwise a dependent that they do
+            # not show yet would later be deleted instead of orphaned. The first wait is for newly created
+            # CustomResourceDefinitions, whose kinds have no cache yet.
             await self._objects.defined.catch_up()
             if isinstance(obj, RemoteObject):
-                # A remote object's resourceVersion is not a revision of the cluster's database. Listing any
-                # kind in that database returns its current revision.
+                # A remote object's resourceVersion is not a revision of the cluster's database. This list
+                # serves only to get the database's current revision, so its kind is arbitrary.
                 revision = (await self._objects.list(API_SERVICE, limit=1)).revision
             else:
                 revision = int(obj.metadata.resourceVersion)
             caches = tuple(self._caches.values())
-            # The batch size is the number of caches, so all the waits run concurrently.
-            await run_in_batches([partial(cache.wait_revision, revision) for cache in caches], len(caches))
+            waits = [partial(cache.wait_revision, revision) for cache in caches]
+            await run_in_batches(waits, limit=len(waits))
             plan = self._plan_owner(obj)
         orphans = [each for each in plan.orphan if not isinstance(each, RemoteObject)]
         if plan.finish == FINALIZER_ORPHAN:
@@ -342,7 +344,8 @@ class GarbageCollector:
             await self._mutate(obj, partial(drop_finalizer, plan.finish))
 
     def _plan_owner(self, obj: ApiObject) -> garbage_collector.OwnerPlan:
-        return garbage_collector.plan_owner(obj, self._dependents(obj.metadata.uid), self._dependents)
+        dependents = self._dependents(obj.metadata.uid)
+        return garbage_collector.plan_owner(obj, dependents, dependents_of=self._dependents)
 
     async def _remove_owner(self, obj: ApiObject, owner_uid: str) -> None:
         await self._mutate(obj, lambda live: remove_owner(live.metadata, owner_uid))

@@ -1,12 +1,13 @@
 """The volume copy controller: moves, snapshots, restores, replicates and fails over volumes.
 
-Orchestra's own volumes are directories on one node, which agents copy between nodes (docs/volume-copies.md).
-The annotation `COPIES` of the PersistentVolume holds its *record*: the snapshots, the replica, and the *task*
-in progress, such as a move. `plans.copies.planner` returns the next step, and this module carries it out: it
-writes the record, deletes pods, or has agents run copy commands.
+Orchestra's own volumes are directories on one node. The node agents (its kubelets) copy them between nodes
+(docs/volume-copies.md). The annotation `COPIES` of the PersistentVolume holds its *record*: the snapshots,
+the replica, and the *task* in progress, such as a move. `plans.copies.planner` returns the next step for a
+`VolumeObserved`, the current state of one volume. This module carries the step out: it writes the record,
+deletes pods, or has agents run copy commands.
 
-A *job* here is not a Kubernetes Job, but the work that such commands belong to: a task, or the periodic
-replication, whose name is `replicas.JOB`. `VolumeObserved` is the planner's input for one volume.
+A `RunJob` step runs such commands, and involves no Kubernetes Job. Its `job` is the key under which its
+failures are counted. Each task has its own key, and the periodic replication has the key `replicas.JOB`.
 
 For a replicated volume, the controller also maintains two *status annotations*: how current the replica is,
 and why the volume cannot fail over.
@@ -51,8 +52,8 @@ from orchestra.store.informer import latest
 
 log = get_logger("controllers.copies")
 
-# A worker is busy for as long as a copy takes. Periodic replication occupies only a few workers at once,
-# which leaves most of them to users' tasks and to failovers.
+# A worker is busy for as long as a copy takes. `VolumeObserver` limits the concurrent replications to far
+# fewer than this, so that workers remain for users' tasks and for failovers.
 WORKERS: Final = 24
 # The status annotations are reconciled under a separate queue key, the volume's name with this suffix,
 # because they must not wait until a copy has finished.
@@ -66,7 +67,7 @@ RunCommands = Callable[[Commands], Awaitable[CopyResult]]
 
 
 def _step_precondition(volume: storage.PersistentVolume | None) -> object:
-    """Returns the parts of a volume that a planned step depends on. If they change, the step is void.
+    """Returns the parts of a volume that a planned step depends on. If they change, the step is abandoned.
 
     It is None for a volume that is gone, or whose data is to be erased because a user has deleted the volume
     or its claim. The annotation HOLD keeps new pods from using a volume, for example during a move.
@@ -132,7 +133,7 @@ class VolumeCopiesReconciler:
             # The plans of the volumes that share pods with this one depend on its record.
             for volume in (old, new):
                 if volume is not None:
-                    _, others = self._observer.group_members(volume)
+                    _pods, others = self._observer.group_members(volume)
                     self._notify(*(each.metadata.name for each in others))
 
     def _class_changed(self, old: object, new: object) -> None:
@@ -165,8 +166,8 @@ class VolumeCopiesReconciler:
                 live.metadata.annotations.pop(name, None)
                 if value:
                     live.metadata.annotations[name] = value
-            # Increment the volume's version annotation. Nodes save a copy of this object, and after the store
-            # is restored from a backup, that version shows whether a node's copy is newer than the store's.
+            # Every change increments a counter in the volume's annotations. Agents keep this object on their
+            # disks, and after a restore of the cluster from a backup, the one with the higher counter wins.
             advance(live)
 
         if any(stored.get(name, "") != value for name, value in wanted.items()):
@@ -176,7 +177,8 @@ class VolumeCopiesReconciler:
                 self._recorder.record(subject, "Warning", "NoFailover", f"The volume cannot fail over: {why}")
         if not why or observed.is_connected(observed.node):
             return DONE
-        # Poll, because no handler notices when other pods have made room on a node.
+        # The volume's node is disconnected, and a failover may become possible when pods on another node end
+        # and free their resources. `_pod_changed` ignores those pods, so poll.
         self.queue.add(observed.volume.metadata.name)
         return ReconcileResult(_RECHECK_NS)
 
@@ -190,7 +192,8 @@ class VolumeCopiesReconciler:
             or COPIES in observed.volume.metadata.annotations
             or move_groups.task_to_join(observed)
         ):
-            # The volume is gone, or it is not replicated, has no record, and joins no other volume's move.
+            # The volume is gone or needs no work. `task_to_join` finds a move of another volume that shares a
+            # pod with this one, in which case this volume has to move too.
             self._memories.pop(name, None)
             return DONE
         if key != name:
@@ -221,8 +224,9 @@ class VolumeCopiesReconciler:
                 if step.job == replicas.JOB:
                     memory.replicated_ns = self._context.clock.monotonic_ns()
                     memory.replication_begun_ns = observed.now_ns
-                    # `full_nodes` had no disk space for the replica. `step.nodes[-1]` has just received it.
-                    memory.full_nodes.discard(step.nodes[-1])
+                    # The receiver evidently has disk space, so it no longer counts as full.
+                    receiver = step.nodes[-1]
+                    memory.full_nodes.discard(receiver)
                     self._notify(key)
         return ReconcileResult(requeue_after_ns=0)
 
@@ -262,8 +266,8 @@ class VolumeCopiesReconciler:
             )
             # An agent's error contains the text NO_ROOM if its node lacks the disk space for the copy.
             if is_replication and NO_ROOM in error.message:
-                # The last node of a copy is its receiver.
-                memory.full_nodes.add(run.nodes[-1])
+                receiver = run.nodes[-1]
+                memory.full_nodes.add(receiver)
         finally:
             if is_replication:
                 self._observer.running_replications -= 1
@@ -282,8 +286,8 @@ class VolumeCopiesReconciler:
             write.apply(live)
 
         if before.task and before.task.stage == INSTALLING:
-            # In this stage the task replaces the volume's data, so the replica becomes outdated. The planner
-            # requires a new replication after `pod_ended_ns`, so that field is set although no pod has ended.
+            # In this stage the task replaces the volume's data, so the replica needs a new copy. The planner
+            # asks for one if a pod has ended since the last replication began, so pretend that one has.
             self._memories.setdefault(name, VolumeMemory()).pod_ended_ns = observed.now_ns
         volume = await self._writes.mutate(name, observed.volume, change)
         memory = self._memories.setdefault(name, VolumeMemory())

@@ -70,7 +70,7 @@ class CertificateIssuer:
     edge: the informers, settings and store that all controllers for Ingresses and Gateways share.
     connect: opens a session with the ACME server.
     resolve: looks up the IP addresses of a host name.
-    status_changed: called with a Secret whose entry in `statuses` has changed.
+    status_changed: an attribute that holds a callback, for each Secret whose entry in `statuses` changes.
     """
 
     def __init__(
@@ -90,8 +90,9 @@ class CertificateIssuer:
         self.informers = (self._secrets,)
         # Remembers this reconciler's writes, so that a reconcile can wait until the informer has seen them.
         self._writes: OwnWrites[SecretKey] = OwnWrites(self._objects)
-        # The namespace that owns each host, persisted in the cluster's store under the name "holders".
-        self._owners = RecordStore(self._objects, "holders")
+        # The namespace that owns each host. The records are persisted in the cluster's store, and `scope`
+        # keeps them apart from other records.
+        self._owners = RecordStore(self._objects, scope="holders")
         settings = edge.context.settings.acme
         self._orders = None if settings is None else AcmeOrders(edge, settings, self, connect, resolve)
         # The Secrets whose order task is running.
@@ -109,8 +110,8 @@ class CertificateIssuer:
         self._tasks.start("clock", self._follow_clock)
         if self._orders is not None:
             await self._orders.load()
-            # The first task keeps the certificates' renewal times up to date. The second ends a host's
-            # back-off when its name resolves to a new address.
+            # The first task keeps the certificates' renewal windows (ACME Renewal Information) up to date.
+            # The second retries a host whose order has failed as soon as its name resolves to a new address.
             self._tasks.start("windows", self._orders.poll_renewal_windows)
             self._tasks.start("addresses", self._orders.poll_addresses)
 
@@ -138,7 +139,7 @@ class CertificateIssuer:
         self.queue.add(key)
 
     def retry(self, key: SecretKey) -> None:
-        """Queues a Secret for a reconcile that ends its back-offs."""
+        """Queues a Secret, and retries its failed ACME order without waiting for the back-off."""
         self._retried.add(key)
         self.queue.add(key)
 
@@ -158,6 +159,7 @@ class CertificateIssuer:
         status, requeue_time = (
             await self._reconcile_secret(key) if key in self._requesters.secrets else (None, None)
         )
+        # A retry applies only to ACME orders. The issuer is "" for a certificate that a user has supplied.
         if status is None or status.issuer in ("", CLUSTER):
             self._retried.discard(key)
         if status is None:
@@ -194,20 +196,22 @@ class CertificateIssuer:
         """Returns the Secret's status (or None), and the Unix time of its next reconcile (or None)."""
         secret_requesters = self._requesters.requesters_of(key)
         now = self._owners.now()
+        namespace, secret_name = key
         # `desired.secrets` has the hosts that a requester wants, by the name of the Secret.
-        hosts = sorted({host for each in secret_requesters for host in each.desired.secrets[key[1]]})
+        hosts = sorted({host for each in secret_requesters for host in each.desired.secrets[secret_name]})
         # The oldest requester chooses the issuer.
         requested_issuer = secret_requesters[0].desired.issuer
         issuer = desired_certificates.resolve_issuer(requested_issuer, hosts)
-        # Record who owns each host now, since the checks below may return early. No wildcard host is recorded
-        # yet, because that requires a certificate for it.
-        await self._assign_owners(key[0], hosts, lambda host: False)
+        # Reserve the hosts even if one of the checks below returns early. Wildcard hosts are reserved only by
+        # the second call, further down, when it is known whether they can get a certificate.
+        await self._assign_owners(namespace, hosts, can_issue=lambda host: False)
         secret, current, is_managed = self._read(key)
         named = tuple(hosts[: desired_certificates.CERTIFICATE_HOSTS_MAX])
-        status = CertificateStatus(key[1], named, issuer=self._issuer_name(issuer) if is_managed else "")
+        status = CertificateStatus(secret_name, named, issuer=self._issuer_name(issuer) if is_managed else "")
         if current is not None:
             covered = tuple(sorted(current.hosts.intersection(named))) if is_managed else named
-            status = CertificateStatus(key[1], covered, current.issuer, current.begins, current.expires)
+            # `begins` and `expires` are the certificate's notBefore and notAfter.
+            status = CertificateStatus(secret_name, covered, current.issuer, current.begins, current.expires)
         if problem := self._secret_problem(key, secret, is_managed, issuer, len(hosts)):
             self.wanted.pop(key, None)
             return status._replace(problem=problem), None
@@ -219,9 +223,9 @@ class CertificateIssuer:
             # These are the domains that the name constraints of the CA's root certificate permit.
             domains = None if authority is None else authority.domains
             owners = await self._assign_owners(
-                key[0], hosts, lambda host: not desired_certificates.why_not_issuable(host, domains)
+                namespace, hosts, lambda host: not desired_certificates.why_not_issuable(host, domains)
             )
-            why_excluded = partial(self._why_excluded, key[0], requested_issuer, owners, authority)
+            why_excluded = partial(self._why_excluded, namespace, requested_issuer, owners, authority)
             problems = list(filter(None, map(why_excluded, hosts)))
             granted = frozenset(host for host in hosts if not why_excluded(host))
             if authority is not None or not granted:
@@ -236,16 +240,16 @@ class CertificateIssuer:
             problem = f"no certificate is issued: {error.message:.400}"
             return status._replace(problem=problem), now + _POLL_SECONDS
         if decision.order:
-            # A new certificate is on its way, and the Secret is reconciled again when it is written or the
-            # order ends. Until then users still see the previous status, with its `problem`. During an ACME
-            # order, that status is replaced if it is out of date in more than `next` and `problem`.
+            # A certificate has just been signed or is being ordered, and another reconcile follows when it is
+            # written or the order ends. Keep the previous status until then, so that users still see why the
+            # last attempt failed. During an ACME order, do so only if its other fields are still correct.
             previous = self.statuses.get(key)
             is_same = previous is not None and (
                 previous._replace(next=status.next, problem=status.problem) == status
             )
             return (previous if issuer == CLUSTER or is_same else status), None
         requeue_time = decision.next_at
-        if any(each != key[0] for each in owners.values()):
+        if any(each != namespace for each in owners.values()):
             requeue_time = min(requeue_time or now + _POLL_SECONDS, now + _POLL_SECONDS)
         return status._replace(
             next=decision.next_at, problem=desired_certificates.summarize([*problems, *decision.problems])
@@ -256,14 +260,15 @@ class CertificateIssuer:
     ) -> dict[str, str]:
         """Determines, records and returns the namespace that owns each host.
 
-        A wildcard host is recorded only if `namespace` owns it and `can_issue(host)` is true, which means
-        that it will get a certificate. The records in memory are updated before this coroutine first yields
-        to the event loop, so two reconciles cannot give a host to different namespaces.
+        A wildcard host is recorded only if `namespace` owns it and `can_issue(host)` says that the issuer can
+        certify it. The records in memory are updated before this coroutine first yields to the event loop, so
+        two reconciles cannot give a host to different namespaces.
         """
         owners = {host: self._requesters.owner(host, namespace, self._owners) for host in hosts}
         issued = {host for host in hosts if owners[host] == namespace and can_issue(host)}
         now = self._owners.now()
-        await self._owners.write(self._requesters.owner_changes(namespace, owners, issued, self._owners, now))
+        changed_records = self._requesters.owner_changes(namespace, owners, issued, self._owners, now)
+        await self._owners.write(changed_records)
         return owners
 
     def _issuer_name(self, issuer: str) -> str:
@@ -330,8 +335,9 @@ class CertificateIssuer:
                 key, secret, CLUSTER, chain, private_key, authority.root
             ),
         )
-        # A non-empty `order` tells the caller that the status is about to change, as during an ACME order.
-        return plan.OrderPlan(tuple(hosts))
+        # Nothing is left to order. `order` is set only so that the caller keeps the old status until the
+        # informer reports the written Secret.
+        return plan.OrderPlan(order=tuple(hosts))
 
     async def _write(self, key: SecretKey, secret: core.Secret) -> None:
         """Creates or updates a Secret. Raises Conflict if it was created or changed since it was read."""

@@ -1,4 +1,4 @@
-"""Field documentation for volumes, claims, and environment variables from ConfigMaps and Secrets.
+"""Field documentation for volumes, PVCs, and environment variables from ConfigMaps and Secrets.
 
 `orchestra explain` and the OpenAPI documents show these texts. The keys are the name of a protobuf message
 (an API type) and then a field name. The field name "" describes the message itself.
@@ -8,6 +8,7 @@ from collections.abc import Mapping
 
 _ITEMS = "The keys to include, and their paths. Default: all keys, as files of the same name."
 _MODE = "The permission bits of files that do not specify a mode. Default 0644."
+# The text for `defaultUser`. Each item of a volume can override that default with its own `user` field.
 _USER = "The owner of files that do not specify a user."
 _OPTIONAL = "Whether the pod may start while the object is missing. The files appear once it exists."
 
@@ -20,7 +21,8 @@ VOLUME_DOCS: Mapping[str, Mapping[str, str]] = {
         "own mounts to the node.",
         "name": "The volume's name.",
         "readOnly": "Whether the mount is read-only.",
-        # Orchestra can run a container without an image, on the node's own files.
+        # Unlike Kubernetes, Orchestra can run a container without an image: it runs a program that is
+        # installed on the node. Its read-only mounts are recursive regardless of this field.
         "recursiveReadOnly": "Enabled or IfPossible makes the mounts below a read-only mount read-only too. "
         "In a container without an image, they always are.",
         "subPath": "A path in the volume to mount instead of its root. A file that is mounted this way does "
@@ -178,6 +180,7 @@ VOLUME_DOCS: Mapping[str, Mapping[str, str]] = {
     },
     "ResourceFieldSelector": {
         "": "A limit or request of a container.",
+        # A downwardAPI volume has to name the container. In `env`, it defaults to the variable's container.
         "containerName": "The container. Optional in a variable.",
         "divisor": "The unit of the value, such as 1m or 1Mi. Default 1.",
         "resource": "limits.cpu, requests.memory and others. An unset limit is the node's allocatable "

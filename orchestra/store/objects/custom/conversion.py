@@ -1,8 +1,8 @@
 """Converts custom objects between the versions of their CustomResourceDefinition, by webhook if it has one.
 
 `reading.py` converts stored objects to the version that a client asks for, and `operations.py` converts
-written objects to the storage version. The parameter `form` is always the target `CustomVersion`, which
-represents one version of a CustomResourceDefinition (its `definition`) with that version's schema.
+written objects to the storage version. A `CustomVersion` represents one version of a CustomResourceDefinition
+(its `definition`) with that version's schema.
 
 An object's `schemaHash` names the schema by which it was last pruned and defaulted. If that is the version's
 current schema, those steps are skipped.
@@ -48,9 +48,9 @@ class Converter:
         self._new_uid = new_uid
 
     async def served(
-        self, objects: "Sequence[custom.CustomObject]", form: Any
+        self, objects: "Sequence[custom.CustomObject]", target: Any
     ) -> "list[custom.CustomObject]":
-        """Returns stored objects as they are served in the version `form`.
+        """Returns stored objects as they are served in the version `target`.
 
         Each object is first pruned and defaulted in the version in which it is stored. Raises: InternalError.
         """
@@ -58,50 +58,53 @@ class Converter:
         for batch in batches(objects, lambda obj: obj.ByteSize()):
             if found:
                 await asyncio.sleep(0)
-            stored_versions = [_stored_version(obj, form) for obj in batch]
+            stored_versions = [_stored_version(obj, target) for obj in batch]
             pairs = list(zip(stored_versions, batch, strict=True))
             stale = [
                 (stored_version, obj)
                 for stored_version, obj in pairs
                 if obj.schemaHash != stored_version.schema_hash
             ]
-            read = await run_in_thread_if_long(_needs_thread(stale), partial(_prune_and_default, pairs))
-            found += await self.converted(read, form)
+            pruned = await run_in_thread_if_long(_needs_thread(stale), partial(_prune_and_default, pairs))
+            found += await self.converted(pruned, target)
         return found
 
     async def converted(
-        self, objects: "Sequence[custom.CustomObject]", form: CustomVersion
+        self, objects: "Sequence[custom.CustomObject]", target: CustomVersion
     ) -> "Sequence[custom.CustomObject]":
-        """Converts at most one batch of objects to the version `form`, and prunes them.
+        """Converts at most one batch of objects to the version `target`, and prunes them.
 
         Raises: InternalError.
         """
-        others = [obj for obj in objects if obj.apiVersion != form.api_version]
+        others = [obj for obj in objects if obj.apiVersion != target.api_version]
         if not others:
             return objects
-        copies = await self.by_webhook(others, form) if form.definition.webhook else [*map(copy_of, others)]
-        stale = [(form, obj) for obj in copies if obj.schemaHash != form.schema_hash]
+        has_webhook = bool(target.definition.webhook)
+        copies = await self.by_webhook(others, target) if has_webhook else [*map(copy_of, others)]
+        stale = [(target, obj) for obj in copies if obj.schemaHash != target.schema_hash]
         # As in Kubernetes, `finish_conversion` prunes an object, but sets no defaults.
         finished = iter(
-            await run_in_thread_if_long(_needs_thread(stale), lambda: [*map(form.finish_conversion, copies)])
+            await run_in_thread_if_long(
+                _needs_thread(stale), lambda: [*map(target.finish_conversion, copies)]
+            )
         )
-        return [obj if obj.apiVersion == form.api_version else next(finished) for obj in objects]
+        return [obj if obj.apiVersion == target.api_version else next(finished) for obj in objects]
 
     async def by_webhook(
-        self, objects: "Sequence[custom.CustomObject]", form: CustomVersion
+        self, objects: "Sequence[custom.CustomObject]", target: CustomVersion
     ) -> "list[custom.CustomObject]":
-        """Calls the conversion webhook to convert objects to the version `form`. Raises: InternalError."""
-        webhook = form.definition.webhook
+        """Calls the conversion webhook to convert objects to the version `target`. Raises: InternalError."""
+        webhook = target.definition.webhook
         # `review.request` encodes the body to send, and `review.converted` extracts the response's objects.
         review = ConversionReview(
-            webhook.conversionReviewVersions, self._new_uid(), objects, form.api_version
+            webhook.conversionReviewVersions, self._new_uid(), objects, target.api_version
         )
         try:
             body = await run_in_thread_if_long(
                 sum(obj.ByteSize() for obj in objects) > OFFLOAD_THRESHOLD_BYTES, review.request
             )
-            # `AUTHOR` holds the writer on whose behalf this task runs. If that is a controller, entering
-            # `waiting()` lets it start another worker task, so that a slow webhook does not block it.
+            # The context variable `AUTHOR` says who makes the request. If that is a controller and the
+            # webhook is slow, `waiting()` starts an extra worker task to reconcile its other objects.
             with AUTHOR.get().waiting():
                 response_body = await self._remote.post(
                     webhook.clientConfig, body, seconds=WEBHOOK_SECONDS, limit=2 * len(body) + _GROWTH_BYTES
@@ -110,10 +113,10 @@ class Converter:
                 len(response_body) > OFFLOAD_THRESHOLD_BYTES, partial(review.converted, response_body)
             )
         except RemoteError as error:
-            why = f"failed: {error}. {_advice(form, error.why)}"
+            why = f"failed: {error}. {_advice(target, error.why)}"
         except ConversionError as error:
             why = str(error)
-        raise InternalError(f"conversion webhook for {objects[0].apiVersion}, Kind={form.kind} {why}")
+        raise InternalError(f"conversion webhook for {objects[0].apiVersion}, Kind={target.kind} {why}")
 
 
 def batches(items: Sequence[T], size_of: Callable[[T], int]) -> Iterator[Sequence[T]]:
@@ -134,44 +137,45 @@ def _needs_thread(pairs: "Sequence[tuple[CustomVersion, custom.CustomObject]]") 
     """
     size = sum(obj.ByteSize() for _, obj in pairs)
     # A version is slow to load while its schema is large and has not been compiled yet.
-    return size > OFFLOAD_THRESHOLD_BYTES or any(form.is_slow_to_load for form, _ in pairs)
+    return size > OFFLOAD_THRESHOLD_BYTES or any(version.is_slow_to_load for version, _ in pairs)
 
 
 def _prune_and_default(
     pairs: "Sequence[tuple[CustomVersion, custom.CustomObject]]",
 ) -> "list[custom.CustomObject]":
     """Prunes and defaults each object by the schema of the version that it is paired with."""
-    # `read` does that work. `adopt` sets an object's apiVersion and kind, without converting its content.
-    return [
-        stored_version.read(
-            obj if obj.apiVersion == stored_version.api_version else stored_version.adopt(copy_of(obj))
-        )
-        for stored_version, obj in pairs
-    ]
+    results = []
+    for version, obj in pairs:
+        # `adopt` overwrites an object's apiVersion and kind, without converting its content.
+        relabeled = obj if obj.apiVersion == version.api_version else version.adopt(copy_of(obj))
+        pruned_and_defaulted = version.read(relabeled)
+        results.append(pruned_and_defaulted)
+    return results
 
 
-def _stored_version(obj: "custom.CustomObject", form: CustomVersion) -> CustomVersion:
-    """Returns the version in which an object is stored, or `form` if the CRD does not have that version.
+def _stored_version(obj: "custom.CustomObject", target: CustomVersion) -> CustomVersion:
+    """Returns the version in which an object is stored, or `target` if the CRD does not have that version.
 
     Raises: InternalError instead, if the CRD has a webhook and no longer has the object's version.
     """
-    definition = form.definition
+    definition = target.definition
     stored_version: CustomVersion | None = definition.versions.get(obj.apiVersion)
-    # `form.stored.api_version` is accepted even if the CRD lacks it, because it is the apiVersion of
-    # placeholder objects, which have only a name and a namespace. A watch sends a placeholder in a DELETED
-    # event if compaction of the store's history has discarded the real object.
-    if stored_version is None and definition.webhook and obj.apiVersion != form.stored.api_version:
+    # If a deleted object's last state is no longer in the store's history, its DELETED watch event carries a
+    # stub with only the name and the namespace. A stub's apiVersion need not be a version of the CRD.
+    stub_api_version = target.stored.api_version
+    if stored_version is None and definition.webhook and obj.apiVersion != stub_api_version:
         raise InternalError(
-            f"request to convert CR from an invalid group/version: {obj.apiVersion}. {form.resource} "
+            f"request to convert CR from an invalid group/version: {obj.apiVersion}. {target.resource} "
             f'"{obj.metadata.name}" is stored in that version: add it again with `orchestra edit crd '
             f"{definition.name}`"
         )
-    return stored_version or form
+    return stored_version or target
 
 
-def _advice(form: CustomVersion, why: FailureCause) -> str:
-    client = form.definition.webhook.clientConfig
-    name = form.definition.name
+def _advice(target: CustomVersion, why: FailureCause) -> str:
+    """Returns a sentence for the user on what is wrong with the webhook's server, and how to fix it."""
+    client = target.definition.webhook.clientConfig
+    name = target.definition.name
     cause = advice.describe_cause(client, why)
     return (
         f'It is the webhook of the CustomResourceDefinition "{name}", and {cause}: '
