@@ -23,8 +23,9 @@ async def first_to_succeed(
 ) -> tuple[int, T]:
     """Returns the index of the attempt that succeeded first, and its result.
 
-    The next attempt starts when an attempt has failed, or after `stagger_seconds` without a result. `discard`
-    releases the results of attempts that succeed too late. A cancelled attempt must clean up after itself.
+    The next attempt starts when an attempt has failed, or after `stagger_seconds` without a result. At the
+    end, the attempts that still run are cancelled, and must clean up after themselves. If one of them has
+    succeeded nevertheless, its result is passed to `discard`, for example to close the extra connection.
 
     Raises: the last error if every attempt has failed with a type in `failures`; any other error at once.
     """

@@ -110,7 +110,10 @@ def _init_source(cls: Any, fields: tuple[Field[object], ...]) -> str:
 
 
 def _freeze(cls: Any, has_slots: bool) -> None:
-    """Makes instances immutable. As in the standard library, those of a subclass may set non-fields."""
+    """Makes instances immutable.
+
+    As with the standard decorator, an instance of a subclass may still set attributes that are not fields.
+    """
 
     def refuse_assignment(self: Any, name: str, value: object) -> None:
         if type(self) is cls or name in cls.__dataclass_fields__:
@@ -124,7 +127,7 @@ def _freeze(cls: Any, has_slots: bool) -> None:
 
     cls.__setattr__ = refuse_assignment
     cls.__delattr__ = refuse_deletion
-    # By default `pickle` and `copy` restore slots by assignment.
+    # `pickle` and `copy` would restore the slots with `setattr`, which now raises. `_set_state` bypasses it.
     if has_slots and "__getstate__" not in vars(cls):
         cls.__getstate__ = _get_state
     if has_slots and "__setstate__" not in vars(cls):
@@ -165,7 +168,7 @@ def _lazy_dataclass(
     # Without a docstring, the standard decorator derives one with the slow `inspect.signature`.
     cls.__doc__ = cls.__doc__ or cls.__name__
     if "__init__" not in vars(cls):
-        # Python 3.14.1 cannot add slots to a class that has only the `__init__` of `object`.
+        # Work around a bug in Python 3.14.1: `slots=True` fails for a class that inherits `object.__init__`.
         cls.__init__ = _placeholder_init
     cls = dataclasses.dataclass(init=False, repr=False, eq=False, kw_only=kw_only, slots=slots)(cls)
     for option, value in {"init": True, "repr": True, **options}.items():
@@ -181,7 +184,8 @@ def _lazy_dataclass(
     elif eq and "__hash__" not in vars(cls):
         cls.__hash__ = None
     for name in methods:
-        # A class's own methods stay. Python sets `__hash__` to None in a class that defines only `__eq__`.
+        # Keep a method that the class defines itself. `__hash__ = None` does not count as one, because Python
+        # adds that to every class that defines `__eq__` without `__hash__`.
         if vars(cls).get(name) in (None, _placeholder_init):
             setattr(cls, name, _LazyMethod(cls, name))
     if frozen:
@@ -198,9 +202,9 @@ else:
 
 @dataclass_transform(frozen_default=True)
 def record(cls: type[_T]) -> type[_T]:
-    """Makes a hashable dataclass with slots that only the type checker treats as frozen.
+    """Makes a hashable dataclass with slots, for hot paths.
 
-    It is for hot paths: the cluster's database creates several such objects for each write, and
-    `frozen=True` makes that five times slower.
+    It is not frozen at run time, because `frozen=True` makes creating an instance five times slower. The type
+    checker still rejects assignments to its fields.
     """
     return dataclass(slots=True, unsafe_hash=True)(cls)

@@ -1,10 +1,12 @@
-"""The part of the control plane that makes the cluster match its objects.
+"""The controllers and the scheduler: the part of the control plane that acts on the stored API objects.
 
 It runs on one master (control plane server) at a time, the elected leader.
 
-`controllers` create, update and delete objects, `scheduling` chooses a node for each pod, and `agents` sends
-updates to the nodes and stores their reports. These three run for as long as the master is the leader.
-
-The other packages build on them. `edge` serves Ingresses and the Gateway API, `node_autoscaler` adds and
-removes nodes, `why` explains why a pod is not scheduled, and `insight` serves the web dashboard's queries.
+- `controllers` create, update and delete objects, like kube-controller-manager.
+- `scheduling` chooses a node for each pod.
+- `agents` sends objects, such as pods, to the node agents (Orchestra's kubelets), and stores their reports.
+- `edge` turns Ingresses and Gateway API objects into routing rules for the nodes' proxies.
+- `node_autoscaler` adds and removes nodes.
+- `why` explains why a pod is not scheduled.
+- `insight` answers the queries of Orchestra's web dashboard.
 """

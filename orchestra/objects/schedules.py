@@ -1,11 +1,10 @@
 """Parses cron schedules as Kubernetes does, and finds their next times in a time zone.
 
-CronJobs, scheduled backups and the maintenance windows for nodes' automatic reboots use them. Times are whole
-seconds since the epoch. `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
+CronJobs use them, and so do Orchestra's scheduled backups and its time windows for rebooting nodes. Times are
+whole seconds since the epoch. `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
 
-The cronsim library finds the matching wall-clock times without regard to zones, and this module converts them
-to points in time. So all clock changes (daylight saving time) are treated alike, whatever their hour and
-size.
+The cronsim library is used without time zones: it only finds the matching wall-clock times. This module
+converts those to timestamps, and handles clock changes (daylight saving time) itself, as `Schedule` explains.
 """
 
 import re
@@ -52,7 +51,7 @@ _SEARCH_YEARS = 28
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
-    """The times that five cron fields match, or the multiples of an interval since the epoch.
+    """The times that five cron fields match or, for `@every`, the timestamps that `interval` divides.
 
     A schedule with neither fields nor an interval never fires.
 
@@ -101,8 +100,9 @@ class Schedule:
         Where the clock repeats a time, `fold` chooses the first occurrence (0) or the second (1). If the
         schedule has a fixed time of day, a time that the clock skips moves to right after the clock change.
         """
-        # If `after` is in the first pass of a repeated hour, earlier wall-clock times will occur again. The
-        # UTC offset of the second pass starts the search early enough to find them.
+        # Suppose that the clock goes back from 03:00 to 02:00, and `after` is the first 02:40. The second
+        # 02:10 is then still to come. With the UTC offset from after the change (fold=1), the search starts
+        # at 01:40, and so finds it.
         offset = datetime.fromtimestamp(after, self.zone).replace(fold=1).utcoffset() or timedelta()
         start = _EPOCH + timedelta(seconds=after) + offset
         for wall_time in CronSim(self.fields, start):
@@ -125,7 +125,7 @@ class Schedule:
 def parse_zone(name: str) -> tzinfo:
     """Returns the time zone with this tz database name. Raises: ValueError with a message for the user."""
     unknown = ValueError("unknown time zone: use a name of the tz database, such as Europe/Berlin or Etc/UTC")
-    # The pattern also rejects `localtime`, which may differ between masters.
+    # The pattern also rejects `localtime`, whose meaning depends on the machine.
     if not _ZONE.fullmatch(name):
         raise unknown
     try:
@@ -186,8 +186,8 @@ def _terms(field: str) -> list[str]:
 def _normalize_days(field: str, full_range: str) -> str:
     """Rewrites the day-of-month or day-of-week field for cronsim. `full_range` is the field's whole range.
 
-    If both fields are restricted, a day has to match only one of them. Kubernetes counts a step such as `*/2`
-    as a restriction, but cronsim does not if the field begins with `*`. So such a `*` becomes `full_range`.
+    If both fields are restricted, a day has to match only one of them. Kubernetes counts `*/2` as restricted,
+    but cronsim treats any field that begins with `*` as unrestricted. So `*/2` becomes, for example, `0-6/2`.
     """
     terms = _terms(field)
     return "*" if "*" in terms else ",".join(each.replace("*", full_range) for each in terms)
@@ -203,7 +203,7 @@ def _normalize_fields(minute: str, hour: str, day: str, month: str, weekday: str
     # In Kubernetes, `1/2` means `1-6/2`. cronsim would go on to day 7, which is Sunday again.
     weekday = re.sub(r"(^|,)([0-6]|[A-Za-z]{3})/", r"\1\2-6/", _normalize_days(weekday, "0-6") or weekday)
     try:
-        # The month is checked separately, so that a date which does not exist is not an error.
+        # Check the day and the month separately, so that 31 February is not reported as an error.
         CronSim(f"{minute} {hour} {day} * {weekday}", _EPOCH)
         CronSim(f"* * * {month} *", _EPOCH)
     except CronSimError as problem:

@@ -1,4 +1,4 @@
-"""Removes directory trees that containers have written, and may still be changing.
+"""Removes directory trees that containers have written, even while a container still changes them.
 
 The node agent uses it instead of `shutil.rmtree`. It handles read-only directories, mount points and trees of
 any depth, and importing shutil would cost half a megabyte of memory.
@@ -21,7 +21,7 @@ def mounts_below(folder: Path) -> list[str]:
 
 
 def remove_tree(path: Path) -> None:
-    """Removes a directory and its contents. It silently leaves the files that it may not remove.
+    """Removes a directory and its contents. Files that cannot be removed are left, without an error.
 
     It follows no symlinks, and does not enter file systems that are mounted in the directory.
     """
@@ -38,12 +38,16 @@ def _open_writable(name: str, dir_fd: int | None = None) -> int:
     """Opens a directory and makes it writable: some are read-only, such as Go's module cache."""
     fd = os.open(name, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=dir_fd)
     with contextlib.suppress(OSError):
+        # fchmod(2) does not accept an O_PATH descriptor.
         os.chmod(f"/proc/self/fd/{fd}", 0o700)
     return fd
 
 
 def _remove_if_empty(name: str, dir_fd: int) -> bool:
-    """Removes a directory if it is empty, and returns whether it did. Raises: OSError for any mount point."""
+    """Removes a directory if it is empty, and returns whether it did.
+
+    Raises: OSError if it is a mount point, so that the caller does not enter it.
+    """
     try:
         os.rmdir(name, dir_fd=dir_fd)
     except OSError as error:
@@ -57,8 +61,8 @@ def _empty(top: int) -> None:
     """Removes the entries of a directory, in passes, until a pass changes nothing.
 
     It works relative to file descriptors, so replacing a directory by a symlink cannot redirect it. It does
-    not recurse: to remove a subdirectory, it moves the directories in that subdirectory up to `top`, for the
-    next pass. So the tree may be of any depth, with only two directories open.
+    not recurse. To remove `top/a`, it deletes the files in it and renames `top/a/b` to a name such as
+    `top/.0`, which the next pass removes. So the tree may be of any depth, with only two directories open.
     """
     numbers = itertools.count()
     changed = True
@@ -94,7 +98,7 @@ def _flatten(folder: int, top: int, numbers: Iterator[int]) -> bool:
             if _remove_if_empty(name, folder):
                 changed = True
                 continue
-            # rename(2) takes write permission for the directory itself, because its ".." changes.
+            # A directory must be writable to move to another parent, because its entry ".." changes.
             os.close(_open_writable(name, folder))
             os.rename(name, _unused_name(top, numbers), src_dir_fd=folder, dst_dir_fd=top)
             changed = True

@@ -1,5 +1,6 @@
-"""The node agent's decisions about pods: what a manifest means on this node, and what a pod does next.
+"""The pod logic of the node agent (Orchestra's kubelet). It is pure: it must not do I/O or read a clock.
 
-`spec` interprets manifests, and `lifecycle` is the state machine of a pod. The package `pods` carries out the
-results. This package is pure: its code must not do I/O or read a clock.
+`spec` computes the settings of containers from a pod's manifest, such as environment variables and resource
+limits. `lifecycle` is the state machine that decides when to start and stop containers. The sibling package
+`pods` does the I/O, such as starting them.
 """

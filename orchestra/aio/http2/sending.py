@@ -4,14 +4,13 @@ Header blocks are sent at once. Data is sent as far as the peer's flow-control w
 The rest is queued in its stream, and streams with queued data are served round-robin. Each `Http2Connection`
 has one `Sender`, which also holds the table of open streams and accounts for their memory.
 
-`HEADER` packs a frame's header from three numbers: `length << 8 | type`, the flags, and the stream ID. An
-event is (kind, stream, a value that depends on the kind, whether the peer sends nothing more on the stream).
-A WRITABLE event tells that a stream's queue, `pending`, has been sent. A stream's `local_ended` and
-`remote_ended` tell whether this side and the peer have finished sending.
+`HEADER` packs a frame's header from three numbers: `length << 8 | type`, the flags, and the stream ID. A
+stream's `local_ended` and `remote_ended` tell whether this side and the peer have finished sending.
 
-`OverheadLimiter` is a leaky bucket for the work that the peer causes. `charge` adds to its `level`, and fails
-the connection if it overflows. A `MemoryBudget` limits the bytes that all connections of a server buffer.
-Its method `change` takes one connection's old and new total, and returns whether the new one is allowed.
+`OverheadLimiter` limits the CPU time that the peer can waste, as with a flood of tiny frames. `charge(cost)`
+adds about `cost` microseconds to its `level`, which drains over time, and raises ConnectionFailure if that is
+too high. A `MemoryBudget` limits the bytes that all connections of a server buffer. Its method `change` takes
+one connection's old and new total, and returns whether the new one is allowed.
 """
 
 from collections import OrderedDict, deque
@@ -33,10 +32,12 @@ from orchestra.aio.http2.stream import RESET, WRITABLE, Event, Http2Stream, Pend
 _OWN_FRAME_BYTES_MAX: Final = 1 << 18
 # HPACK's dynamic table size update with the size 0. Source: RFC 7541 §6.3.
 _NO_TABLE: Final = b"\x20"
+# Updating the windows of this many streams counts as one microsecond for the `OverheadLimiter`.
+_STREAMS_PER_MICROSECOND: Final = 8
 
 
 class Sender:
-    """Collects the frames to send on one connection. Its owner writes `take_output()` to the socket."""
+    """Collects the frames to send on one connection. The caller writes `take_output()` to the socket."""
 
     def __init__(
         self, client: bool, limits: Http2Limits, memory: MemoryBudget, overhead: OverheadLimiter
@@ -46,18 +47,21 @@ class Sender:
         self._overhead = overhead
         self._limits = limits
         self._memory = memory
-        # The sum of the streams' `held_bytes`, which is this connection's part of the memory budget.
+        # The bytes that all streams buffer, for sending or after receiving. Each has its own `held_bytes`.
         self._held_bytes = 0
-        # Events for the connection's owner, from both receiving and sending.
+        # What the application has to learn, from both receiving and sending. Each event is a tuple: its type,
+        # the stream, a detail such as RESET's error code, and whether the peer has finished sending. WRITABLE
+        # means that the stream's queue, `pending`, has been sent.
         self.events: list[Event] = []
         # Encoded frames, and pieces of them, that `take_output()` has not returned yet.
         self.output: list[bytes | memoryview] = []
-        # How much more DATA may be added before the next `take_output()`. It is 0 while paused.
+        # How many more bytes of DATA may be added to `output`. At most about `limits.flush_bytes` go to the
+        # socket at a time, so that it can signal back-pressure in between. It is 0 while paused.
         self._flush_bytes_left = limits.flush_bytes
         # Whether the socket's write buffer is full.
         self._paused = False
-        # The bytes that `take_output()` has returned during the current pause, which holds back only DATA
-        # frames. `Http2Connection` fails the connection if they exceed a limit.
+        # Frames other than DATA are still written while paused. This counts the bytes written since the pause
+        # began. `Http2Connection` fails the connection if they exceed a limit.
         self.paused_output_bytes = 0
         # The connection-level flow-control window for sending.
         self._connection_window = frames.WINDOW_BYTES_DEFAULT
@@ -90,8 +94,8 @@ class Sender:
         if not self._paused:
             if self.ready_streams and not out:
                 self.send_pending()
-            # Refill this allowance only after `send_pending`, which may use it up. Otherwise a WINDOW_UPDATE
-            # that arrives before the next `take_output()` could not send any of the queued data.
+            # This must follow `send_pending`, which may bring the counter to 0. It has to be positive on
+            # return, so that new data, or data that a WINDOW_UPDATE unblocks, can go to `output` at once.
             self._flush_bytes_left = self._limits.flush_bytes
         data = b"".join(out)
         out.clear()
@@ -140,8 +144,8 @@ class Sender:
         change, self._initial_send_window = size - self._initial_send_window, size
         if not change:
             return
-        # The loop below takes time for each stream, so limit how often a peer can trigger it.
-        self._overhead.charge(len(self.streams) // 8)
+        # Limit how often a peer can trigger the loop over all streams.
+        self._overhead.charge(len(self.streams) // _STREAMS_PER_MICROSECOND)
         for stream in self.streams.values():
             stream.send_window += change
             if stream.send_window > frames.WINDOW_BYTES_MAX:
@@ -178,9 +182,10 @@ class Sender:
             self._fast_path_block_bytes = self._peer_frame_bytes
 
     def disable_header_table(self) -> None:
-        """Reacts to a lowered HEADER_TABLE_SIZE, which the next header block has to confirm.
+        """Handles the peer's lowering of HEADER_TABLE_SIZE.
 
-        Our encoder never uses the dynamic table, so it announces the size 0, once. Source: RFC 7541 §4.2.
+        Our next header block must then begin with the new size of HPACK's dynamic table. Our encoder never
+        uses that table, so it sends the size 0, and only once. Source: RFC 7541 §4.2.
         """
         if not self._is_header_table_disabled:
             self._is_header_table_disabled = True
@@ -291,7 +296,7 @@ class Sender:
             return True
         if not data:
             if stream.pending:
-                # Put END_STREAM on the last queued frame.
+                # Empty data adds only its flags (END_STREAM or none), so put them on the last queued frame.
                 last = stream.pending[-1][0]
                 stream.pending[-1] = (last, flags)
                 return False
@@ -349,9 +354,9 @@ class Sender:
             pending[0] = (data[size:], flags)
             self.output += (HEADER.pack(size << 8, 0, stream.id), data[:size])
             if size < SMALL_DATA_FRAME_BYTES:
-                # Count such a short frame as overhead, since a peer can force many of them with a tiny
-                # window. `charge` could raise ConnectionFailure, which is caught only while input is parsed.
-                # So this only adds the cost, and the next `charge` checks the limit.
+                # A peer can force many short frames with a tiny window, so they count as wasted CPU time. Do
+                # not call `charge`: the callers on the sending side do not catch its ConnectionFailure. The
+                # limit is checked when a received frame next causes a `charge`.
                 self._overhead.level += FRAME_COST
             return
         pending.popleft()
@@ -414,9 +419,9 @@ class Sender:
     # Memory.
 
     def set_reader_bytes(self, stream: Http2Stream, size: int) -> bool:
-        """Records how many received bytes the stream's reader now buffers.
+        """Records how many received bytes the application now buffers for a stream.
 
-        Returns whether the budget allows it.
+        Returns whether the memory budget allows it.
         """
         if stream.local_ended and stream.remote_ended:
             return True

@@ -1,8 +1,8 @@
 """The API strategy for VolumeAttributesClass: its rules for writes, and how it is printed.
 
-A VolumeAttributesClass holds attributes, such as throughput, that can change while a volume is in use. The
-base class `Strategy` documents each attribute and hook. `strategy_of(kind)` in `strategy.py` imports this
-module and returns its `STRATEGY`.
+A VolumeAttributesClass holds settings of volumes, such as throughput, that can change while a volume is in
+use. The base class `Strategy` documents the members that are overridden here. The API server uses the
+instance `STRATEGY`.
 """
 
 from orchestra.objects import names
@@ -11,7 +11,7 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import storage
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The texts for `kubectl explain` and OpenAPI, by type and field. The key "" describes the type itself.
 DOCS = {
     "VolumeAttributesClass": {
         "": "Attributes of volumes that can change while they are in use, such as their throughput.",
@@ -30,8 +30,7 @@ class VolumeAttributesClassStrategy(Strategy[storage.VolumeAttributesClass]):
     def validate(self, errors: FieldErrors, obj: storage.VolumeAttributesClass) -> None:
         from orchestra.objects.validation.storage import validate_parameters
 
-        # `check_required` reports an empty value as missing, and passes any other to `qualified_name`. That
-        # returns an error message, or None if the text is a valid qualified name, as label keys are.
+        # The name must not be empty. In lower case, it must have the syntax of a label key.
         errors.check_required("driverName", obj.driverName, lambda text: names.qualified_name(text.lower()))
         if not obj.parameters:
             errors.required("parameters", "must contain at least one key/value pair")

@@ -1,8 +1,8 @@
 """kubectl's JSONPath templates: text, `{.a.b}`, `[0]`, `[*]`, `..name`, `[?(@.a=="b")]`, `{range}` … `{end}`.
 
-The command line uses them for `-o jsonpath=`, custom columns, `--sort-by` and `wait`, and the API server for
-the printer columns of custom resources. As in Go's templates, the text between a pair of braces is an
-*action*. A missing field prints nothing.
+The `orchestra` command uses them for `-o jsonpath=`, custom columns, `--sort-by` and `wait --for=jsonpath=`.
+The API server uses them for the printer columns of custom resources. As in Go's templates, the text between a
+pair of braces is an *action*. A missing field prints nothing.
 """
 
 import json
@@ -41,7 +41,7 @@ Path = list[_Step]
 
 @dataclass(slots=True)
 class _Node:
-    """A piece of a template: text, paths (several print one after another), or a range with a body."""
+    """A piece of a template: plain text, an action with paths such as `{.a .b}`, or a range with a body."""
 
     text: str = ""
     paths: list[Path] = field(default_factory=list)
@@ -147,6 +147,7 @@ def parse_path(text: str, template: str = "") -> Path:
     while rest:
         if rest.startswith(".."):
             steps.append(_Step("deep"))
+            # Keep one dot before a name: `..name` continues as `.name`, and `..[0]` as `[0]`.
             rest = rest[1:] if rest[2:3] != "[" else rest[2:]
         elif rest.startswith("["):
             end = _closing_bracket(rest, template)
@@ -251,7 +252,7 @@ def _descendants(value: Any) -> Iterator[Any]:
 
 
 class Search:
-    """Evaluates paths within a limit of work, since a path such as `..*..*..*` can take extremely long.
+    """Evaluates paths with a limit on the values visited, since `..*..*..*` can take extremely long.
 
     After it has visited `visits_max` values in total, over all calls, it finds nothing more.
     """
@@ -315,7 +316,7 @@ class Search:
 
 
 def find(steps: Path, value: Any) -> list[Any]:
-    """Returns all values that the path `steps` selects in `value`, without a limit of work."""
+    """Returns all values that the path `steps` selects in `value`, however many it has to visit."""
     return Search().find(steps, value)
 
 

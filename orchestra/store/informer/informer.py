@@ -90,7 +90,7 @@ class Informer(ObjectCache[ObjectT_co]):
 
     on_unreadable: called if a stored value cannot be decoded. The object's last good state stays cached.
     trim: reduces an object to the fields that the cache should keep. Without it, whole objects are kept.
-    decoded_max: the most untrimmed objects that stay decoded. The others are kept as bytes to save memory.
+    decoded_max: without `trim`, how many objects stay decoded. The others are kept as bytes to save memory.
     """
 
     def __init__(
@@ -102,14 +102,16 @@ class Informer(ObjectCache[ObjectT_co]):
         decoded_max: int = DECODED_MAX,
     ) -> None:
         def decode(stored: bytes, revision: int) -> ObjectT_co:
-            # `with_revision` sets the resourceVersion. Its key argument, here b"", is only for errors.
-            # `packed` leaves metadata.managedFields in the compact encoding that the store uses.
-            return kind.message.FromString(with_revision(kind, b"", stored, revision, packed=True))
+            # This sets the resourceVersion. Orchestra stores metadata.managedFields compressed, and `packed`
+            # leaves them compressed. `key` is used only in error messages.
+            encoded = with_revision(kind, key=b"", value=stored, revision=revision, packed=True)
+            return kind.message.FromString(encoded)
 
         fields = kind.message.DESCRIPTOR.fields_by_name
         super().__init__(
             is_namespaced=kind.namespaced,
-            # The cache can tell which parts have changed only if the spec has protobuf field number 2.
+            # To find the changed parts, the cache compares protobuf bytes. It expects the metadata, the spec
+            # and the status in the fields 1, 2 and 3. Without `has_spec`, it reports all parts as changed.
             has_spec="spec" in fields and fields["spec"].number == 2,
             decode=None if trim else decode,
             decoded_max=decoded_max,
@@ -133,7 +135,8 @@ class Informer(ObjectCache[ObjectT_co]):
         # Whether the next watch can start from `_revision`. If not, it must start with a full list.
         self._can_resume = False
         self._lists = 0
-        # The revision of the last list. Before it, objects may have been created and deleted unnoticed.
+        # The revision of the last full list. Handlers may have missed changes before it, since a list shows
+        # only the final state.
         self.listed_revision = 0
         self._handler_errors = 0
         # The futures of the calls to `wait_revision`, each with the revision that it waits for.
@@ -207,8 +210,8 @@ class Informer(ObjectCache[ObjectT_co]):
     def set_coalescing(self, *, is_on: bool) -> None:
         """Turns on or off the merging of bursts of changes.
 
-        It saves CPU on a master that is not the leader (the master that runs the controllers). While it is
-        on, the cache may lag by seconds, and skips intermediate states of objects.
+        It saves CPU on a standby control plane server, which keeps informers but runs no controllers. While
+        it is on, the cache may lag by seconds, and skips intermediate states of objects.
         """
         if self._coalescer is not None:
             self._coalescer.flush()
@@ -218,8 +221,8 @@ class Informer(ObjectCache[ObjectT_co]):
         """Whether the cache is known to have every change of its kind up to a revision, without waiting."""
         if self._watch is None or self._is_applying or self._is_reading_ahead:
             return self._revision >= revision
-        # The watch has delivered every event up to `read_revision`. That can be ahead of `_revision`, because
-        # it also advances when objects of other kinds are written.
+        # The watch has delivered every event up to `read_revision`. That can be ahead of `_revision`: all
+        # kinds share one revision counter, so the watch also passes revisions that bring it no event.
         return self._revision >= revision or self._watch.read_revision >= revision
 
     async def wait_revision(self, revision: int, timeout_seconds: float = WAIT_REVISION_SECONDS) -> None:
@@ -286,7 +289,8 @@ class Informer(ObjectCache[ObjectT_co]):
 
     async def _list_and_watch(self, backoff: Backoff) -> None:
         """Watches from the cache's revision, or from a new list."""
-        # `shared=False` bypasses the watch cache that serves API clients.
+        # A watch from revision 0 begins with a full list. `shared=False` reads directly from the store,
+        # instead of from the watch cache that serves API clients.
         with self._objects.watch(
             self.kind, revision=self._revision if self._can_resume else 0, shared=False
         ) as watch:
@@ -327,8 +331,8 @@ class Informer(ObjectCache[ObjectT_co]):
         was_empty = not unlisted
         async for batch in watch:
             for event in batch.events:
-                # All informers share a few milliseconds in each iteration of the event loop. If those are
-                # used up, this waits for a later iteration.
+                # This yields to the event loop if informers have used up their time in this iteration of it.
+                # `for_cache` selects their time budget, which is separate from that of the controllers.
                 await yield_if_due(for_cache=True)
                 if (obj := self._decode_event(event)) is None:
                     # An unreadable object still exists, so its last good state stays cached. `name_only`
@@ -373,14 +377,15 @@ class Informer(ObjectCache[ObjectT_co]):
         try:
             if self._trim is None:
                 return event.obj
-            # Trimming would remove the schemas anyway, so remove them from the bytes and skip decoding them.
+            # The `trim` function for CustomResourceDefinitions drops their OpenAPI schemas, which are slow to
+            # decode. So cut large ones out of the bytes first. Other values are returned unchanged.
             value = without_large_crd_schemas(self.kind, event.value)
             if value is not event.value:
                 event = event.with_object(event.type, value)
             return self._trim(event.obj)
         except UnreadableObject as error:
             if event.type == "DELETED":
-                # A deletion needs only the object's name, which the placeholder has.
+                # The placeholder is an object with only the namespace and name, which is enough to delete it.
                 placeholder: ObjectT_co = error.placeholder
                 return placeholder
             self._on_unreadable(error)
@@ -391,8 +396,8 @@ class Informer(ObjectCache[ObjectT_co]):
         old = self.get(*key)
         if old is None and new is None:
             return
-        # While a submessage is referenced, protobuf reuses its Python wrapper instead of creating one for
-        # each access. That speeds up the handlers and index functions.
+        # An optimization: protobuf creates a new Python object for each access such as `obj.spec`, unless the
+        # previous one is still alive. This list keeps them alive for the handlers and index functions.
         submessages = [
             getattr(obj, part) for obj in (old, new) if obj is not None for part in self._part_names
         ]

@@ -7,8 +7,6 @@ disk and sent between Raft members that run different releases, so it must stay 
 Nearly all commands are transactions. For speed, they are encoded by concatenating protobuf's wire format by
 hand, which takes half as long as filling in messages. The byte literals are the tags of length-delimited
 fields, `(number << 3) | 2`: 0x0a is field 1, 0x12 is field 2, 0x1a is field 3, and 0x22 is field 4.
-
-The "lessor" is the part of the Raft leader that keeps the deadlines of leases (`store/kv/lessor.py`).
 """
 
 from collections.abc import Sequence
@@ -55,14 +53,14 @@ class LeaseRevoke:
 
 @dataclass(frozen=True, slots=True)
 class LeaseExpire:
-    """Ends leases that have expired by the lessor's clock, and deletes their keys."""
+    """Ends leases that have expired by the Raft leader's clock, and deletes their keys."""
 
     leases: Sequence[int]
 
 
 @dataclass(frozen=True, slots=True)
 class LeaseCheckpoint:
-    """Records the remaining time of leases, as pairs (lease id, seconds), for the next leader's lessor."""
+    """Records the remaining time of leases, as pairs (lease id, seconds), for the next Raft leader."""
 
     remaining: Sequence[tuple[int, int]]
 
@@ -76,7 +74,7 @@ class Compact:
 
 @dataclass(frozen=True, slots=True)
 class AlarmActivate:
-    """Raises an alarm."""
+    """Raises an alarm. An AlarmMember has the alarm's type, and the id of the affected Raft member."""
 
     alarm: AlarmMember
 
@@ -92,7 +90,7 @@ Command = (
     Txn | LeaseGrant | LeaseRevoke | LeaseExpire | LeaseCheckpoint | Compact | AlarmActivate | AlarmDeactivate
 )
 
-# The members of each enum by number, which is faster than calling the enum.
+# The values of each enum, indexed by their numbers. Indexing is faster than calling the enum.
 _TARGETS = tuple(CompareTarget)
 _RESULTS = tuple(CompareResult)
 _SORT_ORDERS = tuple(SortOrder)
@@ -101,10 +99,11 @@ _ALARMS = tuple(AlarmType)
 _RANGE_OPTIONS = tuple(field.name for field in pb.Range.DESCRIPTOR.fields if field.name != "key")
 _range_options = attrgetter(*_RANGE_OPTIONS)
 _DEFAULT_RANGE_OPTIONS = _range_options(Range(b""))
-# Decoded nested transactions up to this size are cached, because the same one recurs in every write of the
-# controllers: it checks that their master (control plane server) is still the elected leader.
+# Nested transactions up to this size are decoded through a cache. Every write by a controller contains the
+# same small one, which checks that the server that runs the controller has not lost the leader election.
 _CACHED_TXN_BYTES_MAX = 256
-# By result and target: the start of an encoded Compare, which is these two fields and the tag of `key`.
+# `_COMPARE_HEADS[result][target]` is the start of an encoded Compare: the fields `result` and `target`, and
+# the tag of the field `key`.
 _COMPARE_HEADS = [
     [pb.Compare(result=result, target=target).SerializeToString() + b"\x1a" for target in CompareTarget]
     for result in CompareResult
@@ -157,7 +156,7 @@ def _put_prefix(size: int) -> bytes:
 
 
 def check_decodable(data: bytes) -> None:
-    """Raises ValueError if this version cannot decode a command. Cheaper than calling `decode`."""
+    """Raises ValueError if this release cannot decode a command. Cheaper than calling `decode`."""
     try:
         message = pb.Command.FromString(data)
     except DecodeError as error:
@@ -241,8 +240,9 @@ def _field(tag: bytes, data: bytes) -> bytes:
 def _encoded_txn(txn: Txn) -> bytes:
     """Encodes a Txn's fields: compare (1), success (2), failure (3) and puts (4).
 
-    `puts` replaces `success` if that consists of several puts, none of which sets `prev_kv`, `ignore_value`
-    or `ignore_lease`. It decodes faster.
+    If `txn.success` consists of several puts, none of which sets `prev_kv`, `ignore_value` or `ignore_lease`,
+    they are written to the field `puts` instead. That has parallel lists of keys and values, which decode
+    faster.
     """
     parts = [_encoded_compare(compare) for compare in txn.compare]
     packed = b""
@@ -262,7 +262,7 @@ def _encoded_compare(compare: Compare) -> bytes:
     key = compare.key
     value = compare.value
     data = _COMPARE_HEADS[compare.result][compare.target] + varint(len(key)) + key
-    # The tags are those of `number` (4, a varint), `value` (7) and `range_end` (64).
+    # 0x20 is the tag of field 4 (`number`, a varint), 0x3a of 7 (`value`), and 0x82 0x04 of 64 (`range_end`).
     data += b"\x20" + varint(value) if isinstance(value, int) else _field(b"\x3a", value)
     if compare.range_end:
         data += _field(b"\x82\x04", compare.range_end)
@@ -296,7 +296,7 @@ def _encoded_op(op: Op) -> bytes:
         delete = pb.DeleteRange(key=op.key, range_end=op.range_end, prev_kv=op.prev_kv)
         return _field(b"\x1a", delete.SerializeToString())
     if _range_options(op) == _DEFAULT_RANGE_OPTIONS:
-        # A plain read of one key is common: every write of a Kubernetes object has one in its failure branch.
+        # A plain read of one key is common: a write of a Kubernetes object reads its key if a Compare fails.
         return _field(b"\x0a", _field(b"\x0a", op.key))
     options = dict(zip(_RANGE_OPTIONS, _range_options(op), strict=True))
     return _field(b"\x0a", pb.Range(key=op.key, **options).SerializeToString())
@@ -309,6 +309,7 @@ def _put_options(lease: int, prev_kv: bool, ignore_value: bool, ignore_lease: bo
 
 
 def _decode_txn(message: pb.Txn) -> Txn:
+    # `[:]` copies a repeated field to a list, which is faster to iterate over.
     return Txn(
         tuple(map(_decode_compare, message.compare[:])),
         _decode_puts(message.puts)

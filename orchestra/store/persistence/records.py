@@ -162,7 +162,7 @@ class RecordReader:
         """Whether the invalid record at an offset is the result of an interrupted write.
 
         Such a write leaves a file that ends too early, zeros up to the end of the file, or zeros in place of
-        whole sectors. No later batch can follow it.
+        whole sectors. It was the last write, so no valid record of a later batch follows it.
         """
         data = self._data
         if self._was_synced(offset):
@@ -172,18 +172,21 @@ class RecordReader:
             return True
         rest = bytes_after_head(data[offset:start])
         end = start if rest is None else start + rest
-        # Zeros from `end - 1` on show that the write stopped early: a complete record ends with _END_MARK,
-        # and a complete head ends with a checksum byte, which is rarely zero.
+        # `end - 1` is the record's end mark or, if the head is invalid, the last byte of the head's checksum.
+        # If the file has only zeros from there on, the write stopped before that byte.
         if end > len(data) or self._is_zeroed(end - 1) or self._has_zeroed_sector(offset, end):
             return True
-        return rest is None and self._has_lost_its_start(offset)
+        return rest is None and self._has_lost_first_bytes(offset)
 
     def _is_zeroed(self, offset: int) -> bool:
         """Whether all bytes from an offset to the end of the file are zero."""
         return self._data.count(0, offset) == len(self._data) - offset
 
     def _has_zeroed_sector(self, offset: int, end: int) -> bool:
-        """Whether any sector that overlaps the bytes from `offset` to `end` is all zeros from `offset` on."""
+        """Whether the record from `offset` to `end` overlaps a sector that is all zeros, as if unwritten.
+
+        In the first sector, the bytes before `offset` belong to earlier records, and are ignored.
+        """
         while offset < end:
             piece = self._data[offset : offset - offset % SECTOR_BYTES + SECTOR_BYTES]
             if len(piece) >= _TORN_BYTES and not any(piece):
@@ -191,28 +194,30 @@ class RecordReader:
             offset += len(piece)
         return False
 
-    def _has_lost_its_start(self, offset: int) -> bool:
-        """Whether a head's first one to three bytes lie at the end of a sector that was not written.
+    def _has_lost_first_bytes(self, offset: int) -> bool:
+        """Whether a record begins one to three bytes before the end of a sector that was not written.
 
-        So few zeros could also be real data. They are the low bytes of the payload's length, so this tries
-        each possible length. If one makes the head's checksum match, only those bytes were lost.
+        Those bytes are then zero, but so few zeros could also be real data. They are the low bytes of the
+        payload's length, so this tries their possible values. If one makes the head's checksum match, the
+        rest of the head is intact, and the answer is yes.
         """
         data = self._data
         bytes_in_sector = -offset % SECTOR_BYTES
         if not 0 < bytes_in_sector < _TORN_BYTES or any(data[offset : offset + bytes_in_sector]):
             return False
         head = data[offset : offset + HEAD_BYTES]
-        shortest = int.from_bytes(head[: _LENGTH.size], "little")
-        limit = min(shortest + (1 << 8 * bytes_in_sector), len(data.rstrip(b"\0")) - offset)
-        return any(
-            bytes_after_head(_LENGTH.pack(length) + head[_LENGTH.size :]) for length in range(shortest, limit)
-        )
+        length_min = int.from_bytes(head[: _LENGTH.size], "little")
+        written_bytes = len(data.rstrip(b"\0")) - offset
+        lengths = range(length_min, min(length_min + (1 << 8 * bytes_in_sector), written_bytes))
+        return any(bytes_after_head(_LENGTH.pack(length) + head[_LENGTH.size :]) for length in lengths)
 
     def _was_synced(self, offset: int) -> bool:
         """Whether the invalid record at an offset was durable: a valid record of a later batch follows it."""
         invalid_index = self._next_index
-        # The offsets of later records are unknown, so search for bytes that look like a head. Its `index` and
-        # `batch` are close to `invalid_index`, so their upper 32 bits equal its own or are one greater.
+        # The offsets of later records are unknown, so search for bytes that look like a head. A later
+        # record's 64-bit `index` and `batch` are only slightly above `invalid_index`. So the upper half of
+        # each is `invalid_index >> 32`, or one more. The pattern skips 9 bytes (length, CRC and type) to
+        # reach them.
         high = b"|".join(re.escape(struct.pack("<I", (invalid_index >> 32) + step)) for step in (0, 1))
         candidate = re.compile(b"(?=.{8}[\x00-\xff].{4}(?:%b).{4}(?:%b))" % (high, high), re.DOTALL)
         for match in candidate.finditer(self._data.rstrip(b"\0"), offset + 1):

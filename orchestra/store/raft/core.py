@@ -420,6 +420,11 @@ class RaftCore:
         return self._state.log.durable
 
     @property
+    def is_only_member(self) -> bool:
+        """Whether the cluster has no other members, not even learners."""
+        return self._state.is_alone
+
+    @property
     def has_followers(self) -> bool:
         """Whether this member is the leader and has followers.
 

@@ -2,9 +2,11 @@
 
 A "node" is a member's id, and NO_NODE (0) means none. The "driver" is the code that runs a RaftCore and does
 its I/O; it gets its work in batches called Ready. Times are in ticks, which are calls of `RaftCore.tick`. A
-"mark" is a snapshot's metadata. "Lease reads" are an optional setting: a leader that has recently heard from
-a majority then serves reads without another round of heartbeats. Section numbers refer to the Raft paper and
+"mark" (SnapshotMark) is a snapshot's index, term and membership. Section numbers refer to the Raft paper and
 to Ongaro's thesis.
+
+"Lease reads" are an optional setting. A follower that answers a heartbeat promises not to vote for a while.
+As long as a majority is bound by that promise (the "lease"), the leader serves reads without contacting them.
 """
 
 from collections.abc import Sequence
@@ -78,7 +80,8 @@ class ReadIndexState:
     lease_until_tick: int = 0
     # On a follower: the ids of the driver's reads that have not been forwarded to the leader yet.
     to_forward: list[int] = field(default_factory=list)
-    # For the id of each unanswered ReadRequest: the ids of the reads that share it, and the tick of sending.
+    # A follower forwards several reads in one ReadRequest message. For the id of each unanswered message,
+    # this has the ids of its reads, and the tick at which it was sent.
     forwarded: dict[int, tuple[list[int], int]] = field(default_factory=dict)
     # The id of the last ReadRequest that was sent, or 0 before the first.
     last_request_id: int = 0
@@ -90,8 +93,8 @@ class ReadIndexState:
 class IncomingSnapshot:
     """A snapshot that a follower is receiving from the leader, in chunks."""
 
-    # Identifies the leader's attempt to send it: the leader's term, and the attempt's number (`stream` in
-    # each chunk). A later attempt has a greater pair.
+    # Identifies the leader's attempt to send it, as (the leader's term, the attempt's number). Every chunk
+    # carries both. A later attempt has a greater pair.
     stream_id: tuple[int, int]
     # How many chunks have been accepted, which is also the sequence number of the next one expected.
     received: int = 0
@@ -130,9 +133,10 @@ class RaftState:
     # Ticks since this member started.
     now_tick: int = 0
     # On the leader: ticks since its last check that a majority is active. On other members: ticks since the
-    # leader's last message or the last restart of the timer. While this member knows no leader and is writing
-    # its vote to disk, each tick subtracts 1 instead, even below 0. So a slow write extends the election by
-    # its own duration, which gives the other voters time to write their votes to equally slow disks.
+    # leader's last message or the last restart of the timer.
+    #
+    # During an election, it counts down instead while this member writes its vote to disk. After a write of 5
+    # ticks it is -5, so the other voters, whose disks may be just as slow, get 5 extra ticks to answer.
     election_elapsed: int = 0
     # A member that does not lead starts an election when `election_elapsed` reaches this randomized value.
     election_timeout: int = 0
@@ -144,14 +148,14 @@ class RaftState:
     # After the connection from the leader broke, a follower does not wait for its election timeout. This is
     # the number of ticks until that "early election", or 0 if none is scheduled.
     early_election_ticks: int = 0
-    # How many more elections will use a short timeout after the connection from the leader broke. It is
-    # reset to 0 as soon as there is a leader again.
+    # After the connection from the leader broke, elections use shorter timeouts than usual. This is how many
+    # more elections will do so. It is reset to 0 as soon as there is a leader again.
     fast_elections_left: int = 0
-    # How many short timeouts have been started since that connection broke. Their random range grows with
-    # this number.
+    # How often the election timer has been set to such a short timeout since that connection broke. Each
+    # time, the timeout is picked at random from a wider range.
     fast_timeouts_started: int = 0
-    # With lease reads: this member grants no vote before this tick, because the leader may hold a lease that
-    # this member confirmed before it restarted.
+    # With lease reads: after a restart, this member grants no vote before this tick. It may have promised the
+    # leader not to vote just before the restart.
     no_vote_until_tick: int = 0
     # On a candidate or pre-candidate: the members that have answered the current vote or pre-vote, and
     # whether each granted it.
@@ -160,16 +164,17 @@ class RaftState:
     # begins a pre-vote, which resets `votes` but not this field, so that a late vote can still complete its
     # majority. It is cleared when this member becomes a follower or the leader.
     candidacy_votes: dict[int, bool] = field(default_factory=dict)
-    # A candidate cannot request votes until its own vote is on disk. Meanwhile it sends the other voters just
-    # its new term, so that they do not become candidates in that term too. This is the last such term.
+    # A candidate cannot request votes until its own vote is on disk. If that write is slow, it tells the
+    # other voters its new term meanwhile, so that they do not become candidates in that term too. This field
+    # has the last term that it has announced, so that it announces each term only once.
     announced_term: int = 0
 
     # Conditions that the driver sets.
 
     # Whether the disk is full, or hangs. A stalled member does not campaign and accepts no snapshot.
     stalled: bool = False
-    # Whether the control plane server that contains this member is still filling the caches that it would
-    # need as the leader. A cold member lets the others campaign first.
+    # Whether the server that runs this member is still filling its informer caches. The leader's server runs
+    # the controllers, which need those caches, so a cold member lets the others campaign first.
     cold: bool = False
 
     # A follower's log.
@@ -193,7 +198,7 @@ class RaftState:
     transferee: int = NO_NODE
     # Ticks since that transfer began.
     transfer_elapsed: int = 0
-    # Counts the attempts to send a snapshot. The count is the `stream` of the latest attempt's chunks.
+    # The number of the leader's latest attempt to send a snapshot. See `IncomingSnapshot.stream_id`.
     snapshot_stream_count: int = 0
 
     # Work in progress, and output for the next Ready.

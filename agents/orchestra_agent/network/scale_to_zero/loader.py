@@ -1,9 +1,9 @@
 """Loads the node agent's scale-to-zero code when the node sees the first Service that can scale to zero.
 
-That code keeps new connections waiting while their Service has no pods. Its "waker" asks the master that runs
-the controllers to scale the workload up again ("wake" it). The waker also reports each Service's "idle time",
-which is how long it has had no traffic on this node. The master asks for that before it scales a workload
-down.
+Unlike Kubernetes, Orchestra can scale a Service's workload to zero replicas while it has no traffic. The
+node then keeps new connections waiting, and its "waker" asks the master (the leading control plane server)
+to scale the workload up again. Before the master scales a workload down, it asks the waker for the Service's
+"idle time", which is how long the Service has had no traffic on this node.
 
 `daemon/parts.py` creates the loader. This is the only module of the package that an agent without such a
 Service imports. The `catalog` has the Services that the node knows, and the `outbox` queues messages for the
@@ -31,7 +31,7 @@ class ScaleToZeroLoader:
     def __init__(self, catalog: ServiceCatalog, outbox: AgentOutbox) -> None:
         self._catalog = catalog
         self._outbox = outbox
-        self._is_on = asyncio.Event()
+        self._is_loaded = asyncio.Event()
         catalog.subscribe(self._changed)
 
     @cached_property
@@ -39,14 +39,14 @@ class ScaleToZeroLoader:
         """The node's waker. The first use loads it, so use it only for a Service that can scale to zero."""
         from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
 
-        self._is_on.set()
+        self._is_loaded.set()
         return ServiceWaker(self._catalog, self._outbox)
 
     def install_packet_holder(self, kernel: KernelServices, record: Callable[[RecordEvent], None]) -> None:
-        """Arranges for `kernel.holder` to be set as soon as a Service can scale to zero.
+        """Creates a PacketHolder for `kernel` as soon as a Service can scale to zero.
 
-        The holder keeps a connection's first packets in a netfilter queue until the Service has an endpoint.
-        `kernel` writes the nftables rules of Services, and `record` records an Event about the node.
+        `kernel` writes the nftables rules of Services. The PacketHolder keeps a connection's first packets in
+        a netfilter queue until the Service has an endpoint. `record` records a Kubernetes Event.
         """
 
         def changed(key: ServiceKey) -> None:
@@ -60,26 +60,27 @@ class ScaleToZeroLoader:
     @property
     def is_on(self) -> bool:
         """Whether the waker has been loaded."""
-        return self._is_on.is_set()
+        return self._is_loaded.is_set()
 
     async def run(self) -> None:
         """Answers the master's queries about idle times, until it is cancelled."""
-        await self._is_on.wait()
+        await self._is_loaded.wait()
         await self.waker.run()
 
     def start_session(self) -> None:
-        """Repeats the current requests to wake Services, because the agent has connected to a master."""
-        if self._is_on.is_set():
+        """Called when the agent has connected to a master. Resends the requests to scale up, if any."""
+        if self._is_loaded.is_set():
             self.waker.start_session()
 
     def handle_idle_query(self, query: wire.IdleQuery) -> None:
-        """Passes a query to the waker. If that is not loaded, reports an idle time of 0 for each Service."""
-        if self._is_on.is_set():
+        """Passes the master's query about idle times to the waker."""
+        if self._is_loaded.is_set():
             self.waker.handle_idle_query(query)
         else:
+            # No traffic has been measured. An idle time of 0 means "in use", so nothing is scaled down.
             self._outbox.report_idle(query.id, dict.fromkeys(query.services, 0))
 
     def _changed(self, key: ServiceKey) -> None:
-        if not self._is_on.is_set() and self._catalog.scales_to_zero(key):
+        if not self._is_loaded.is_set() and self._catalog.scales_to_zero(key):
             # Reading the property loads the waker.
             _ = self.waker

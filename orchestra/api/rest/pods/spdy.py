@@ -1,6 +1,6 @@
 """Encodes and decodes the SPDY/3.1 frames that a server of exec, attach and port forwarding needs.
 
-`spdy_connection.py` puts this on a connection; this module does no I/O. Kubernetes' clients ignore SPDY's
+This module does no I/O: `spdy_connection.py` reads and writes the bytes. Kubernetes' clients ignore SPDY's
 flow control, and so does this module: only TCP slows a sender down.
 
 Source: "SPDY Protocol - Draft 3.1", sections 2.2 and 2.6.
@@ -11,13 +11,13 @@ import zlib
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
-# The limits of a control frame, which are generous, since clients send only three short headers. The byte
-# limit applies before and after decompression.
+# The limits of a control frame. They are generous: kubectl opens a stream with at most the three headers
+# streamType, port and requestID. The byte limit applies before and after decompression.
 CONTROL_BYTES_MAX: Final = 16 << 10
 HEADERS_MAX: Final = 64
 
-# A frame begins with two words. In a control frame, the first has the control bit, the version and the type.
-# In a data frame it is the stream's ID. The second has 8 bits of flags and a 24-bit length.
+# A frame begins with two 32-bit words. In a control frame, the first has the control bit, the version and the
+# type. In a data frame it is the stream's ID. The second word has 8 bits of flags and a 24-bit length.
 _FRAME_HEADER: Final = struct.Struct(">II")
 _WORD: Final = struct.Struct(">I")
 # The control bit and version 3.
@@ -99,7 +99,7 @@ class Ping(NamedTuple):
 
 
 class Ignored(NamedTuple):
-    """A control frame that needs no action, such as SETTINGS. Open streams continue even after GOAWAY."""
+    """A control frame that this server does not act on, such as SETTINGS or GOAWAY."""
 
     type: int
 
@@ -108,7 +108,10 @@ Event = Opened | Data | Reset | Ping | Ignored
 
 
 class Decoder:
-    """Turns a client's bytes into events. Between two feeds it buffers less than one control frame."""
+    """Turns a client's bytes into events.
+
+    Between calls of `feed`, it buffers at most one incomplete control frame or frame header.
+    """
 
     def __init__(self) -> None:
         self._buffer = bytearray()
@@ -226,11 +229,11 @@ def data_frame(stream: int, data: bytes, is_last: bool) -> bytes:
 
 def refuse_stream(stream: int) -> bytes:
     """Returns the frame that refuses a stream."""
-    return _control_frame(_RST_STREAM, _FRAME_HEADER.pack(stream, _REFUSED_STREAM))
+    return _control_frame(_RST_STREAM, _WORD.pack(stream) + _WORD.pack(_REFUSED_STREAM))
 
 
 def ping(number: int) -> bytes:
-    """Returns a PING. An odd number echoes the client's, and an even one makes it the server's own."""
+    """Returns a PING frame. Pass the client's odd number to answer its ping, or an even number to ping it."""
     return _control_frame(_PING, _WORD.pack(number))
 
 

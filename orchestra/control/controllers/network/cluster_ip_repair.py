@@ -2,8 +2,8 @@
 
 An IPAddress object is the *record* that a cluster IP is allocated, and its parentRef names the Service that
 *holds* the address. Normally the write of a Service also writes its records. They become inconsistent when a
-user deletes an IPAddress, or when a master that still runs Orchestra 0.3.0 writes or deletes a Service,
-because that release does not update the records.
+user deletes an IPAddress. They also do during an upgrade from Orchestra 0.3.0, whose API servers write and
+delete Services without updating the records.
 """
 
 from orchestra.aio.workqueue import WorkQueue
@@ -59,7 +59,7 @@ class ClusterIpsReconciler:
         self.informers = (self._services, self._records, self._cidrs)
 
     def all_keys(self) -> list[Key]:
-        """Returns the keys of all Services. `_record_changed` queues deleted Services that left records."""
+        """Returns the keys of all existing Services."""
         return [key_of(service) for service in self._services.list()]
 
     def _record_changed(self, old: networking.IPAddress | None, new: networking.IPAddress | None) -> None:
@@ -79,15 +79,15 @@ class ClusterIpsReconciler:
         # The Service's cluster IPs, spelled like the names of their records.
         ips_before = addresses_of(service)
         is_consistent = set(ips_before) == {record.metadata.name for record in records}
-        # A complete Service has its IP families set, and a cluster IP for each family if it needs any.
+        # `is_complete` means that the Service lacks none of the ipFamilies and cluster IPs that it needs.
         if is_consistent and (service is None or is_complete(service)):
             return DONE
-        if self._cidrs.get("", KUBERNETES) is None:
-            # The default ServiceCIDR does not exist yet. Its creation queues all Services.
+        if self._cidrs.get(namespace="", name=KUBERNETES) is None:
+            # The default ServiceCIDR, "kubernetes", does not exist yet. Its creation queues all Services.
             return DONE
-        # One informer may merely lag behind the other, so `repair_cluster_ips` reads the Service from the
-        # store before it adds missing cluster IPs and records. `unless_gone` returns None if the object no
-        # longer exists.
+        # The mismatch may not be real, since one informer can lag behind the other. So `repair_cluster_ips`
+        # reads the Service from the store, and only then adds missing cluster IPs and records. `unless_gone`
+        # returns None if the object no longer exists.
         try:
             repaired = await unless_gone(self._objects.repair_cluster_ips(*key))
         except Forbidden as error:
@@ -96,7 +96,8 @@ class ClusterIpsReconciler:
             return ReconcileResult(requeue_after_ns=_ALLOCATION_RETRY_NS)
         ips_after = addresses_of(repaired)
         for record in records:
-            # A record that a user has created is never deleted. The options make the uid a precondition.
+            # A record that a user has created is never deleted. `delete_options` sets a uid precondition,
+            # which protects a newer record of the same name.
             if is_created_by_allocator(record) and record.metadata.name not in ips_after:
                 await unless_gone(
                     self._objects.delete(IP_ADDRESS, "", record.metadata.name, delete_options(record))

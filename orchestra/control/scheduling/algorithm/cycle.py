@@ -1,20 +1,21 @@
 """The scheduling cycle: chooses the best node for a pod by running the filter and score plugins.
 
-The scheduler uses it. So do, on their own views of the cluster, the rebalancer (which moves running pods),
-the node autoscaler and `orchestra why` (which explains why a pod is pending). Unlike kube-scheduler it does
+The scheduler uses it to place pods. The rebalancer (which moves running pods), the node autoscaler and
+`orchestra why` (which explains why a pod is pending) use it to simulate that. Unlike kube-scheduler it does
 not iterate over nodes, because filters and scores return cached bitmasks of nodes (NodeSet). Each node has a
 number, which is its position in these masks, and `node.bit` is the mask of that node alone.
 
-A "shape" (PodShape) has the fields of a pod that affect scheduling. There are three kinds of filters: node
-filters read only the Node object, capacity filters check resources and host ports, and inter-pod filters
-check affinity and topology spread. The latter return an Exclusion for each rule: the nodes that it rules out.
-`Candidates` has the nodes that pass the node and inter-pod filters. Their capacity is checked only on demand:
-`candidates.find_node(nodes, start)` searches a set for a node with room, beginning at the node number
-`start`. `shortages` lists why one node has no room.
+A "shape" (PodShape) has the fields of a pod that affect scheduling. There are three kinds of filters:
 
-Filling the caches for thousands of nodes could block the event loop, so a caller may set a work budget
-(`model/work_budget.py`). When it is used up, the methods here raise DecisionPaused. The caller can then yield
-to the event loop and call again, since the caches keep their partial results.
+- Node filters read only the Node object.
+- Inter-pod filters check affinity and topology spread. For each rule they return an Exclusion, which has the
+  nodes that the rule forbids. `Candidates` has the nodes that pass these first two kinds of filters.
+- Capacity filters check resources and host ports, and run only on demand. `candidates.find_node` searches a
+  set for a node with room, and `shortages` lists why one node has no room.
+
+Filling the caches for thousands of nodes could block the event loop, so a caller may limit the work of one
+call (`model/work_budget.py`). At that limit, the methods here raise DecisionPaused. The caller then yields to
+the event loop and repeats the call, which finds the caches partly filled.
 """
 
 from collections import Counter
@@ -96,16 +97,18 @@ class SchedulingCycle:
         """Chooses the best node for a pod of this shape."""
         # Steps of 2**32 divided by the golden ratio spread ties evenly over the nodes, and are deterministic.
         self._tie_breaker = (self._tie_breaker + 0x9E3779B1) & 0xFFFFFFFF
-        # The node number at which the search starts.
+        # Scale the 32-bit value to a node number. The search for a node with room starts there.
         start = self._tie_breaker * len(self.view.node_index.by_number) >> 32
-        if (node := BestNodeSearch(self._candidates(shape), start).node) is not None:
-            return ScheduleResult(node.name)
+        best_node = BestNodeSearch(self._candidates(shape), start).node
+        if best_node is not None:
+            return ScheduleResult(best_node.name)
         return ScheduleResult(None, self._count_reasons(shape), len(self.view.nodes))
 
     def fits(self, shape: PodShape) -> bool:
         """Whether any node passes all filters."""
         candidates = self._candidates(shape)
-        return candidates.find_node(candidates.nodes, 0) is not None
+        start_number = 0
+        return candidates.find_node(candidates.nodes, start_number) is not None
 
     def best_nodes(self, shape: PodShape) -> list[NodeView]:
         """Returns all feasible nodes that tie for the highest score."""
@@ -117,9 +120,9 @@ class SchedulingCycle:
         return map(self.view.node_index.__getitem__, node_numbers(nodes))
 
     def _nodes_by_reason(self, shape: PodShape) -> dict[str | None, NodeSet]:
-        """Groups the nodes by the rejection reason of the node filters, or else of the pod's volumes.
+        """Groups the nodes by why they are rejected. The nodes that pass are under the key None.
 
-        The nodes that pass are under None.
+        It applies the node filters, and then checks which nodes can reach the pod's volumes.
         """
         nodes = self.view.node_index
         pinned_name = "" if shape.affinity is None else pinned_node(shape.affinity)
@@ -134,11 +137,11 @@ class SchedulingCycle:
                     by_reason = {affinity.REJECTION_REASON: nodes.all ^ node.bit, reason: node.bit}
         else:
             # `partition` groups the nodes by their rejection reason, and caches the result under `key`. So
-            # the key must have every field of the shape that a node filter reads. Not every node supports
-            # what the fields in `needs` ask for:
-            # - `isolation`: features of the container runtime, such as privileged containers.
-            # - `needs_pod_network`: the pod cannot run in the host's network.
-            # - `policy`: names a NetworkPolicy that selects the pod, which the node must be able to enforce.
+            # the key must have every field of the shape that a node filter reads. Orchestra's nodes differ in
+            # their abilities, so it has more node filters than Kubernetes. They read these fields:
+            # - `isolation`: the features that the pod needs from the container runtime, such as "privileged".
+            # - `needs_pod_network`: set if the pod cannot run on a node that offers only the host's network.
+            # - `policy`: the name of a NetworkPolicy that selects the pod. Not every node can enforce one.
             needs = shape.isolation, shape.needs_pod_network, shape.policy
             key = "node filters", shape.node_selector, shape.affinity_bytes, shape.tolerations, needs
             by_reason = nodes.partition(key, partial(_node_filter_reason, shape))
@@ -218,14 +221,14 @@ class SchedulingCycle:
         found = []
         for exclusion in self.exclusions(shape):
             if exclusion.nodes & node.bit:
-                # `counter` has the number of pods that match the rule's selector (`counter.query`) in each
-                # topology domain. It is None if the exclusion is due to an invalid selector of this pod.
+                # For each topology domain, such as a zone, `counter` has the number of pods that match the
+                # rule's selector, `counter.query`. There is no counter if the pod has an invalid selector.
                 counter = exclusion.counter
                 domain = node.labels.get(exclusion.key)
                 if counter is None or not counter.count_at(node):
                     found.append(RuleViolation(exclusion, domain, 0, ()))
                     continue
-                # `nodes_with_pods_near` yields the nodes in this node's domain that have selected pods.
+                # `nodes_with_pods_near` yields the nodes in the same domain that have matching pods.
                 uids = (
                     uid
                     for node_in_domain in counter.nodes_with_pods_near(node)

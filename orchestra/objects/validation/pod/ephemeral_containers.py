@@ -23,14 +23,14 @@ _FORBIDDEN_FIELDS = (
 def validate_ephemeral_containers(
     errors: FieldErrors, spec: core.PodSpec, path: str, volumes: Mapping[str, str]
 ) -> None:
-    """Checks the ephemeral containers of a pod. `volumes` maps each volume's name to its type."""
+    """Checks a pod's ephemeral containers. `volumes` maps volume names to types, such as "secret"."""
     regular_names = {container.name for container in (*spec.initContainers, *spec.containers)}
     names = set(regular_names)
     for index, ephemeral in enumerate(spec.ephemeralContainers):
         item_path = f"{path}.ephemeralContainers[{index}]"
         common = ephemeral.ephemeralContainerCommon
         for field, value in common.ListFields():
-            # Go's clients always send resources, also if they are empty.
+            # Clients written in Go always send `resources`, so an empty one is allowed.
             if field.name in _FORBIDDEN_FIELDS and (field.name != "resources" or value.ByteSize()):
                 errors.forbidden(f"{item_path}.{field.name}", "cannot be set for an Ephemeral Container")
                 # Otherwise validate_container would report further errors about the same field.
@@ -40,7 +40,7 @@ def validate_ephemeral_containers(
                 if getattr(mount, name):
                     field_path = f"{item_path}.volumeMounts[{number}].{name}"
                     errors.forbidden(field_path, "cannot be set for an Ephemeral Container")
-        # Both messages have the same fields under the same numbers.
+        # EphemeralContainerCommon and Container have the same protobuf fields, so the bytes convert directly.
         container = core.Container.FromString(common.SerializeToString())
         validate_container(errors, container, item_path, spec, volumes, is_init=False)
         if common.name:
@@ -59,9 +59,9 @@ def _copy_without_field(common: core.EphemeralContainerCommon, field: str) -> co
 
 def validate_ephemeral_update(errors: FieldErrors, new: core.Pod, old: core.Pod) -> None:
     """Checks that a write only adds containers."""
-    # This annotation marks the mirror pod of a static pod.
+    # The annotation kubernetes.io/config.mirror marks the mirror pod of a static pod.
     if MIRROR in old.metadata.annotations:
-        errors.forbidden("", "static pods do not support ephemeral containers")
+        errors.forbidden(path="", detail="static pods do not support ephemeral containers")
         return
     new_containers = {
         container.ephemeralContainerCommon.name: container for container in new.spec.ephemeralContainers

@@ -1,4 +1,5 @@
 """Validates the workloads (Deployments, ReplicaSets, StatefulSets, Jobs) and the settings that scale them.
 
-Those settings are HorizontalPodAutoscalers, and the annotations that let an idle workload scale to zero.
+Those settings are HorizontalPodAutoscalers, and Orchestra's own annotations that scale a workload to zero
+replicas while it has no traffic.
 """

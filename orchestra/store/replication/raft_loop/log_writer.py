@@ -2,7 +2,7 @@
 
 The Raft loop (`driver.py`) calls `LogWriter.write` with each `Ready`, the batch of work from the Raft
 algorithm (the "core"). The write goes to the "journal", which is Raft's log on disk, on an I/O thread. The
-measurements feed the metrics, the member's health conditions, and the decision to transfer the leadership.
+timings are used for metrics and health reports, and so that a leader whose disk hangs can hand over its role.
 
 A "member" is a master (a control plane server) in the Raft group. A "proposal" is a write that a client has
 sent to this member, and that the member has not applied yet.
@@ -39,8 +39,7 @@ POLL_SECONDS: Final = 0.25
 
 # The minimum interval between two warnings about a slow disk.
 _WARN_SECONDS: Final = 10.0
-# The two possible endings of the message about a full disk. The first applies if no write can commit without
-# this disk.
+# The message about a full disk ends with one of these texts. `LogWriter.write` chooses which.
 _WRITES_REFUSED: Final = "writes are refused until space is freed; reads still work"
 _NOT_IN_MAJORITY: Final = "this master does not count towards a majority until space is freed"
 
@@ -60,7 +59,7 @@ class DiskLatency:
         self.writes = 0
         self.slow_writes = 0
         self.total_seconds = 0.0
-        # When the write in progress began, moved forward by any pauses of the process; None without a write.
+        # When the write in progress began, plus the time that the process was paused; None without a write.
         self._began_at: float | None = None
         # When `begin` or `poll` was last called.
         self._polled_at = 0.0
@@ -167,18 +166,22 @@ class LogWriter:
                 await self._append(ready)
             except DiskFull as error:
                 core = self._core
-                is_only_member = not core.allows_interim_ready
                 # New writes are refused only if the other members cannot commit them without this disk.
-                is_needed = is_only_member or (
+                is_needed = core.is_only_member or (
                     core.role is RaftRole.LEADER and not core.has_quorum_without_self
                 )
                 self.disk_full_message = f"{error}: {_WRITES_REFUSED if is_needed else _NOT_IN_MAJORITY}"
-                # Discarding can succeed only in a single-member cluster, where no peer has seen the entries.
-                if self._core.discard_unpersisted():
+                # This removes the entries from Raft's log in memory. It refuses, and returns False, if the
+                # cluster has other members, because those may have seen the entries.
+                was_discarded = core.discard_unpersisted()
+                if was_discarded:
                     self._fail_discarded(ready.entries)
                     return False
-                # While a message is set, queued and new proposals fail with NoSpace and that message.
-                self._proposals.set_disk_full(self.disk_full_message if is_needed else None)
+                if is_needed:
+                    # This fails the queued proposals, and all new ones, with NoSpace.
+                    self._proposals.set_disk_full(reason=self.disk_full_message)
+                else:
+                    self._proposals.set_disk_full(reason=None)
                 self._set_blocked(error)
                 try:
                     async with asyncio.timeout(self._retry_seconds):
@@ -189,7 +192,7 @@ class LogWriter:
             self.disk_full_message = ""
             if self.is_blocked:
                 self.is_blocked = False
-                self._proposals.set_disk_full(None)
+                self._proposals.set_disk_full(reason=None)
                 log.info("the disk has space again")
                 self._on_blocked_change()
             return True

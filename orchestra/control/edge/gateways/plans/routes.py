@@ -2,13 +2,11 @@
 
 A "plan" is everything that is computed for one Gateway API object: how to serve it, and its status.
 `planner.py` calls `plan_route`, which does no I/O. A plan reads other objects through `PlanInputs`, which
-records the key of each lookup, so that the plan is computed again when the result changes. Such a key is
-called a "fact". It is a tuple that names an object, or a result of another object's plan, such as a reference
-that a ReferenceGrant permits.
+records each lookup, so that the plan is computed again when those objects change.
 
-The route table is the control plane's collection of all routing rules, which it sends to the nodes' proxies.
-A route's compiled rules are entered into it for each pair of a host name and a "front" (a port on which the
-proxies listen) at which the route is served. GROUP is the API group of the Gateway API.
+Orchestra serves Gateways itself, with an HTTP proxy on the nodes. The control plane collects all routing
+rules for these proxies in the "route table". The table is keyed by host name and "front", which identifies a
+port on which the proxies listen. GROUP is the API group of the Gateway API.
 """
 
 from collections.abc import Mapping, Sequence
@@ -40,7 +38,7 @@ _BYTES_MAX: Final = 16 * 1024 * 1024
 
 @dataclass(slots=True)
 class RoutePlan:
-    """The plan of a route that refers to at least one of Orchestra's Gateways."""
+    """The plan of a route that refers to at least one Gateway that Orchestra serves."""
 
     generation: int
     # Each parentRef to such a Gateway, with its condition Accepted.
@@ -56,20 +54,23 @@ class RoutePlan:
 
 
 def attachment_fact(gateway: ResourceRef, listener: str) -> Fact:
-    """Returns the key under which the planner counts a listener's routes, for its `attachedRoutes`."""
+    """Returns a tuple that means "attached to this listener".
+
+    A listener's `status.attachedRoutes` is the number of route plans whose `attachments` have this tuple.
+    """
     return "attached", gateway, listener
 
 
 def plan_route(
     route: ParsedResource, inputs: PlanInputs, gateways: Mapping[ResourceRef, GatewayPlan]
 ) -> RoutePlan | None:
-    """Plans a route. Returns None if it refers to none of Orchestra's Gateways."""
+    """Plans a route. Returns None if it refers to none of `gateways`, the Gateways that Orchestra serves."""
     parents = []
     for parent in route.spec.get("parentRefs", ()):
         if (parent.get("group", GROUP), parent.get("kind", GATEWAY)) == (GROUP, GATEWAY):
             ref = ResourceRef(GATEWAY, parent.get("namespace") or route.ref.namespace, parent["name"])
-            # `dependencies` is an ordered set of the plan's facts. The Gateway is added even if it does not
-            # exist, so that the route is planned again when it is created.
+            # Record the Gateway in `dependencies`, an ordered set, even if it does not exist. The route is
+            # then planned again when the Gateway is created.
             inputs.dependencies[ref] = None
             if ref in gateways:
                 parents.append((parent, gateways[ref]))
@@ -98,9 +99,9 @@ def _attach(
     inputs: PlanInputs,
 ) -> None:
     """Fills in a plan's `parents`, `attachments` and `table_entry`. Raises: RouteTooLarge."""
-    # What this route contributes to each (front, host name). All of them get the same rules.
+    # The route's encoded rules, under each (front, host name) at which it is served.
     hosts: dict[HostKey, HostPart] = {}
-    part = HostPart(rules.rules)
+    host_rules = HostPart(rules=rules.rules)
     pairs = 0
     for parent, gateway in parents:
         condition, matching = _match_parent(route, parent, gateway, inputs)
@@ -116,13 +117,14 @@ def _attach(
             for name in names:
                 # A name's requests go only to the listener on that port whose hostname matches it best.
                 if gateway.is_most_specific(listener, name):
-                    hosts.update((HostKey(front, name), part) for front in listener.fronts)
-    if len(hosts) * rules.size > _BYTES_MAX:
+                    hosts.update((HostKey(front, name), host_rules) for front in listener.fronts)
+    total_bytes = len(hosts) * rules.size
+    if total_bytes > _BYTES_MAX:
         raise RouteTooLarge(
             f"With a copy for each port and hostname, its rules have more than {_BYTES_MAX} bytes"
         )
-    # `created` is the route's creationTimestamp, by which the older route wins a conflict in the table.
-    plan.table_entry = SourceRoutes(str(route.ref), route.created, hosts)
+    # `created` is the route's creationTimestamp. If two routes conflict in the table, the older one wins.
+    plan.table_entry = SourceRoutes(source=str(route.ref), created=route.created, hosts=hosts)
 
 
 def _match_parent(
@@ -146,7 +148,8 @@ def _match_parent(
         return ConditionValue(False, "NotAllowedByListeners", message), []
     matching = []
     for listener in allowing:
-        # `intersection` returns the host name that matches just what both match, or None. "" matches all.
+        # The intersection of `*.example.com` and `a.example.com` is `a.example.com`. It is None for names
+        # that do not overlap. The name "" matches every host.
         shared = (intersection(listener.hostname, name) for name in route.spec.get("hostnames") or ("",))
         if names := [name for name in shared if name is not None]:
             matching.append((listener, names))

@@ -6,8 +6,8 @@ plugins look up the related objects through `self._lookups`, a cache of the stor
 runs after a mutating webhook has patched the object.
 
 A write through the REST API is "strict", and gets exactly Kubernetes' behaviour. Writes by controllers and
-through Orchestra's own gRPC API stay compatible with Orchestra 0.4.0. So `request.refuse_if_strict` fails a
-strict write, and lets any other continue with a warning.
+through Orchestra's own gRPC API are not, because they must still accept what the earlier release 0.4.0
+accepted. `request.refuse_if_strict` fails a strict write, and lets any other continue with a warning.
 """
 
 from collections.abc import Callable
@@ -36,13 +36,13 @@ class DefaultTolerations(Plugin["core.Pod"]):
     operations = (CREATE, UPDATE)
 
     async def mutate(self, request: "Request[core.Pod]") -> None:
-        # Unlike Kubernetes, Orchestra's eviction ignores the default toleration for unreachable nodes. If the
-        # pod's author wrote an identical toleration, it must be honored, so this call then also sets the
-        # annotation orchestra.dev/own-toleration.
+        # Unlike Kubernetes, Orchestra evicts pods from an unreachable node without waiting for the default
+        # toleration's 300 seconds. It does wait if the pod's author wrote that same toleration. To tell the
+        # two cases apart, this call gives such an author's pod the annotation orchestra.dev/own-toleration.
         default_tolerations.add_defaults(request.obj, request.old)
 
     async def mutate_again(self, request: "Request[core.Pod]") -> None:
-        # This never adds that annotation, because the toleration may now come from `mutate`, not the author.
+        # The toleration may by now come from `mutate` instead of the author, so this sets no annotation.
         default_tolerations.add_missing(request.obj, request.old)
 
 
@@ -61,7 +61,7 @@ class PodServiceAccount(LookupPlugin["core.Pod"]):
 
     async def mutate(self, request: "Request[core.Pod]") -> None:
         if request.old is None:
-            # A mirror pod, which only shows a static pod, has that pod's hash. It gets no ServiceAccount.
+            # A mirror pod gets no ServiceAccount. `mirrored_hash` reads kubernetes.io/config.mirror.
             is_mirror_pod = bool(mirrored_hash(request.obj))
             if not is_mirror_pod:
                 await self._set_account(request)
@@ -74,16 +74,15 @@ class PodServiceAccount(LookupPlugin["core.Pod"]):
         namespace = request.namespace
         spec.serviceAccountName = spec.serviceAccount = name
         account = await self._lookups.get(request, SERVICE_ACCOUNT, name, namespace)
-        # The first pod of a new namespace may arrive before the controller has created the default account.
+        # A new namespace's first pod may arrive before its ServiceAccount "default" has been created.
         if account is None and name != DEFAULT:
             request.refuse_if_strict(
                 f'error looking up service account {namespace}/{name}: serviceaccount "{name}" not found'
             )
         if wants_token(spec, account):
-            # This runs in a thread if the pod is large.
-            await request.run_pure_step(
-                partial(token_volume.mount, spec, token_volume.PREFIX + self._suffix())
-            )
+            mount_token = partial(token_volume.mount, spec, token_volume.PREFIX + self._suffix())
+            # This calls the function, in a thread if the pod is large.
+            await request.run_pure_step(mount_token)
         if account is not None and account.imagePullSecrets and not spec.imagePullSecrets:
             spec.imagePullSecrets.extend(each for each in account.imagePullSecrets if each.name)
 
@@ -99,7 +98,7 @@ def _keep_account(request: "Request[core.Pod]") -> None:
     if not spec.serviceAccountName and old.serviceAccountName == DEFAULT:
         spec.serviceAccountName = spec.serviceAccount = DEFAULT
     if token_volume.find_token_volume(spec) is None:
-        # The name is "" unless the old token volume is exactly as admission adds it.
+        # Only an unmodified token volume is restored. If the old pod has none, the name is "".
         volume_name = token_volume.removable_volume_name(old)
         if volume_name:
             token_volume.mount(spec, volume_name)
@@ -121,9 +120,9 @@ class PodPriority(LookupPlugin["core.Pod"]):
                 request, PRIORITY_CLASS, name
             )
         else:
-            found = priorities.default_of(
-                await self._lookups.get_all(request, PRIORITY_CLASS, only=_IS_DEFAULT)
-            )
+            global_defaults = await self._lookups.get_all(request, PRIORITY_CLASS, only=_IS_DEFAULT)
+            # If there are several, this picks the one with the lowest value.
+            found = priorities.default_of(global_defaults)
         # This sets the pod's priority and preemption policy. It raises Forbidden if the named class does not
         # exist, or the pod contradicts its class. It returns an error message only if a pod without a class
         # sets a preemption policy other than the default, which Kubernetes would refuse.
@@ -142,9 +141,8 @@ class PriorityClassRules(LookupPlugin["scheduling.PriorityClass"]):
             if request.name in priorities.SYSTEM_CLASSES:
                 request.refuse_if_strict("this is a system priority class and cannot be deleted")
         elif request.obj.globalDefault:
-            other = priorities.default_of(
-                await self._lookups.get_all(request, PRIORITY_CLASS, only=_IS_DEFAULT)
-            )
+            global_defaults = await self._lookups.get_all(request, PRIORITY_CLASS, only=_IS_DEFAULT)
+            other = priorities.default_of(global_defaults)
             if other is not None and other.metadata.name != request.name:
                 why = f"PriorityClass {other.metadata.name} is already marked as default"
                 raise request.forbidden(f"{why}. Only one default can exist")
