@@ -1,4 +1,4 @@
-"""The settings of a master, and the addresses derived from them.
+"""The settings of a master (a control plane server), and the addresses derived from them.
 
 `cli/daemons/master_flags.py` creates them from the flags of `orchestra master`. Addresses are HOST:PORT.
 The "leader" is the master that runs the controllers. The "embedded store" is the one that the masters
@@ -27,8 +27,8 @@ if TYPE_CHECKING:
 
 # The interval of progress notifications on an idle watch of the etcd API. It is etcd's default.
 PROGRESS_SECONDS = 600.0
-# With `--processes=auto`, a master splits into several processes once the cluster has this many nodes. With
-# fewer nodes, it does not even keep one CPU core busy.
+# With `--processes=auto`, a master splits into several processes once the cluster has this many nodes. One
+# CPU core is more than enough for a smaller cluster.
 SPLIT_NODES = 250
 # The default interval at which resource usage is sampled for the dashboard's history.
 HISTORY_SECONDS = 30.0
@@ -38,7 +38,7 @@ _WILDCARDS = ("0.0.0.0", "[::]", "::", "*")
 
 @dataclass(frozen=True, slots=True)
 class NodeAutoscalerSettings:
-    """The settings of the node autoscaler, which adds and removes nodes through the user's program."""
+    """The settings of the node autoscaler, which runs a user-supplied program to add and remove machines."""
 
     # The provider program and its arguments.
     command: tuple[str, ...]
@@ -72,10 +72,10 @@ class MasterSettings:
     data_dir: Path
     # The address on which the API listens.
     listen: str
-    # How long after its agent's connection has closed a node's pods are evicted.
+    # How long the connection of a node's agent (like the kubelet) may be down before its pods are evicted.
     node_eviction_grace_ms: int
-    # How long a node's agent may go on running StatefulSet pods after it has lost contact with the masters.
-    # It then stops them, so that other nodes can take over. For exceptions, see `objects/pods/fencing.py`.
+    # Unlike a kubelet, an agent stops its StatefulSet pods when it has had no contact with the masters for
+    # this long, so that their replacements can start safely. For exceptions, see `objects/pods/fencing.py`.
     node_lease_ms: int = LEASE_MS
     # The API address that other machines use, or "" for the address in `listen`.
     advertise: str = ""
@@ -105,9 +105,9 @@ class MasterSettings:
     maintenance: MaintenanceSettings = field(default_factory=MaintenanceSettings)
     # Whether a new cluster is created without TLS and authentication. An existing cluster ignores it.
     insecure: bool = False
-    # The file with this master's secret keys. It may be None with an external etcd, which then holds them.
+    # The file with this master's secret keys. None is allowed with an external etcd: the keys are then there.
     key_file: Path | None = None
-    # The token for joining, with the public key of the cluster's certificate authority.
+    # The token with which this master joins a cluster, and the public key of that cluster's CA.
     join_string: JoinString | None = None
     # The secret by which the masters of `initial_cluster` authenticate each other at their first start.
     founding_token: str = field(default="", repr=False)
@@ -117,7 +117,7 @@ class MasterSettings:
     cluster_address: str = ""
     # Floating IP addresses, each of which is assigned to one ready master at a time. See `virtual_ip.py`.
     virtual_ips: tuple[str, ...] = ()
-    # Whether programs of root and of the master's own user on this machine need no credentials.
+    # Whether callers on this machine need no credentials if they run as root or as the master's system user.
     trusts_local: bool = True
     # The limits on each user's requests to the API.
     caller_limits: CallerLimits = field(default_factory=CallerLimits)
@@ -142,8 +142,8 @@ class MasterSettings:
     def further_hosts(self) -> tuple[str, ...]:
         """Additional hosts on which the API listens, so that pods reach a master that listens on loopback.
 
-        In a pod, 127.0.0.1 is the pod itself. So the master also listens on LOCAL_API_HOST (127.77.255.1),
-        for which pods have a route to their node.
+        In a pod, 127.0.0.1 is the pod itself. So the master also listens on LOCAL_API_HOST (127.77.255.1).
+        Although that is a loopback address too, Orchestra gives pods a route that sends it to their node.
         """
         return (LOCAL_API_HOST,) if host_of(self.listen) in ("127.0.0.1", "localhost") else ()
 

@@ -1,21 +1,21 @@
 """The node's image store: tracks which images are present, their names, and which of them are in use.
 
 It applies a container's imagePullPolicy, shares a pull between concurrent callers, and removes unused images.
-`in_cluster.py` has a subclass that reports the images to the masters and shares their layers. The terms:
+The terms:
 
 - The *puller* is the child process that downloads and unpacks; `puller/jobs.py` describes its messages.
 - An image's *id* has the form REPOSITORY@DIGEST.
 - A caller that uses an image *holds* it, under a string of its choice, the `holder`. A held image is not
   removed.
-- The *masters* run a built-in registry, which is asked first for names without a registry host. Other nodes
-  (*peers*) can supply the layers of its images.
-- A *pushed folder* is an image that `orchestra push` has built from a user's folder, without a base image. It
-  contains only /app. Its containers get all other files from the node's root file system.
+- The *masters* (control plane servers) run a built-in registry, which is asked first for names without a
+  registry host. The layers of its images can also be downloaded from other nodes, the *peers*.
+- A *pushed folder* is an image that `orchestra push` has built from a user's folder. It has only /app and no
+  base image, so its containers use the programs and libraries that are installed on the node.
 - A tag has *moved* when the masters have told the node that it now names another image in their registry.
 - A *record* is the metadata of one local image. Its `names` map each name to the sequence number of the pull
-  that has set it, and its `parts` are the base names of the image's files and folders in the store.
-- An image name is *qualified* as Docker does it: nginx:1 becomes docker.io/library/nginx:1. A record's
-  `full_name` does that too, except for images of the built-in registry.
+  that has set it. Its `parts` name the files and folders that the image needs in the store, such as layers.
+- An image name is *qualified* as Docker does it: nginx:1 becomes docker.io/library/nginx:1. The method
+  `record.full_name(name)` qualifies a name, unless the image is from the built-in registry.
 """
 
 import asyncio
@@ -98,7 +98,7 @@ class NodeImages:
         self._masters = masters
         # The node's eviction thresholds. A pull fails rather than fill the disk up to them.
         self.eviction: Mapping[EvictionSignal, str] = {}
-        # Whether the node pulls only pushed folders, because it lacks the Linux namespaces for other images.
+        # Set on a node that cannot create Linux namespaces, and so can run no images but pushed folders.
         self.only_pushed_folders = False
         self._puller = PullerProcess(self._layout.root, lambda: disk_thresholds(data_dir, self.eviction))
         # The records by image id, by name, and by holder.
@@ -124,9 +124,9 @@ class NodeImages:
     async def open(self, id_maps: str | None = None) -> None:
         """Loads the images that are on disk. Raises: OSError.
 
-        `id_maps` are the uid and gid maps of a rootless agent. Images that were unpacked with other maps have
-        the wrong file owners, and are discarded. None keeps all images. Pass it if the agent is root, or if
-        containers from before the agent's restart still run, since they use their images.
+        `id_maps` are the uid and gid maps of a rootless node agent. Images that were unpacked with other maps
+        have the wrong file owners, and are discarded. Pass None to skip this check: if the agent is root, or
+        if running containers may still use the images.
         """
         if id_maps is not None and self._layout.adopt_id_maps(id_maps):
             log.warning("images will be pulled again, because the agent's uid and gid maps have changed")
@@ -170,7 +170,7 @@ class NodeImages:
         wanted = _parse(reference)
         record = self._find(wanted) or (self._find(wanted.qualified()) if policy == "Never" else None)
         problem = "is not present"
-        # `record.secrets` has the digests of the accepted pull secrets. "" means that none is needed.
+        # `record.secrets` has the digests of the accepted pull secrets, or "" if the image is public.
         if record and "" not in record.secrets and not any(digest_of(s) in record.secrets for s in secrets):
             record = None
             problem = "was pulled with a secret that this pod lacks, and cannot be used"
@@ -182,7 +182,7 @@ class NodeImages:
         elif record is None or policy == "Always":
             record = await self._join_pull(wanted, secrets, progress, present=None)
         elif self._is_outdated(record, wanted):
-            record = await self._join_pull(wanted, secrets, progress, record)
+            record = await self._join_pull(wanted, secrets, progress, present=record)
         return self._hold(record, holder)
 
     def mark_tag_outdated(self, name: str) -> None:
@@ -204,7 +204,7 @@ class NodeImages:
             self._touch(record)
 
     async def flatten(self, image: UnpackedImage) -> str:
-        """Returns one directory with all of the image's files, which the puller builds on first use."""
+        """Returns a directory in which the image's layers are merged. The puller builds it on first use."""
         if image.id not in self._records:
             raise ImageFailure(f"the image {image.id} is not on this node")
         folder = self._layout.flat / self._records[image.id].folder.name
@@ -278,8 +278,8 @@ class NodeImages:
     ) -> LocalImageRecord:
         """Starts a pull, or joins a running one with the same name and secrets, and waits for the result.
 
-        `present` is the local image of a tag that has moved. If it is given, only the masters are asked, and
-        `present` is the result unless they have another image.
+        `present` is given if the node has an image of this name, but the tag has moved. Then only the masters
+        are asked, and `present` is returned unless they supply another image.
         """
         moved_at = self._tag_moves.get(str(wanted), 0)
         for pull in self._pulls:
@@ -318,9 +318,9 @@ class NodeImages:
     async def _free_disk_space(self) -> bool:
         """Removes unused images after a pull has filled the disk. Returns whether any image was removed.
 
-        The size that the pull needs is unknown, so each call tries to double the available space, and `_pull`
-        then retries. Nothing is removed if the unused images are too small for that, unless the disk has run
-        out of inodes.
+        The size that the pull needs is unknown. So each call removes images until twice as many bytes are
+        available as before, and `_pull` then retries. If all unused images together are too small for that,
+        none is removed, unless the disk has run out of inodes.
         """
         budget = DiskBudget(self._layout.root, disk_thresholds(self._layout.root, self.eviction))
         # This is what may still be used before the disk reaches the eviction thresholds.
@@ -371,9 +371,9 @@ class NodeImages:
         The first message has the image's `id` and `parts`, the name of its record's folder (`key`), and the
         digest of the pull secret that was accepted (`secret`).
 
-        If `present` is given or `only_pushed_folders` is set, the puller asks only the masters' registry. The
-        message then lacks `id` if no suitable image was found there. If the masters could not be asked, it
-        has the error under the key `unanswered`.
+        If `present` is given or `only_pushed_folders` is set, the puller asks only the masters' registry.
+        The first message then has no `id` if that registry lacks a suitable image. If the masters could not
+        be reached, the message may have the error under the key `unanswered`.
         """
         try:
             found = await job.receive()
@@ -397,9 +397,9 @@ class NodeImages:
         if found["id"] not in self._records:
             # The puller starts the download when it gets the peers' URLs. Its last reply has no `progress`.
             job.send(peers=await self._peers_of(found["id"]) if found["from_masters"] else [])
-            while arrived := (await job.receive()).get("progress"):
+            while done_and_total_bytes := (await job.receive()).get("progress"):
                 for progress in list(pull.callers):
-                    progress(*arrived)
+                    progress(*done_and_total_bytes)
         record = self._records.get(found["id"]) or LocalImageRecord(self._layout.records / found["key"])
         self._records[found["id"]] = record
         record.add_accepted_secret(found["secret"])

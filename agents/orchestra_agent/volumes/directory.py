@@ -5,17 +5,18 @@ DATA_DIR/pods/<namespace>_<name>_<uid>/ contains:
     volumes/<volume>              a volume that is deleted with the pod, such as an emptyDir
     links/<volume>                a symlink to a volume that outlives the pod
     used/<persistent volume>      an empty marker, from which a restarted agent learns what the pod uses
-    secrets/<volume>              a volume with Secrets; on a tmpfs if the agent can mount
+    secrets/<volume>              a volume with Secrets; on a tmpfs if the agent is allowed to mount one
     account/                      the ServiceAccount's token and files, unless they are in the spawner's tmpfs
     user-ids                      the first host uid of the pod's user namespace, if it has one
     logs/<container>/<run>.log    logs; `logs` may instead be a symlink, see node_logs.py and `log_offset`
-    work/<container>              the working directory, on a node without Linux namespaces
+    work/<container>              the default working directory of a container that has no image
     root/<container>.<run>        a container's writable overlayfs layer
 
 The *agent* is the node's daemon, like the kubelet, and DATA_DIR is its data directory. A *run* is one start
 of a container; runs are numbered from 1. The *spawner* is the node's container runtime, a separate process
-that has its own tmpfs at DATA_DIR/spawner. *Log shippers* are programs such as Fluent Bit, which read the
-logs from the node's log folder, such as /var/log. Logs that are kept in that folder are *published*.
+that has its own tmpfs at DATA_DIR/spawner. Unlike Kubernetes, Orchestra can run a container without an image.
+*Log shippers* are programs such as Fluent Bit, which read logs from the node's log folder, such as /var/log.
+A pod's logs are *published* if they are stored in that folder, instead of in the pod's directory.
 """
 
 import os
@@ -79,7 +80,7 @@ class PodDirectory:
     def mounts(self, pod: core.Pod) -> Path:
         """Returns the folder below which the pod's NFS exports and block devices are mounted.
 
-        It is in the spawner's tmpfs, whose mounts propagate to every new container.
+        It is in the spawner's tmpfs, so that the spawner can pass these mounts on to new containers.
         """
         return self.data_dir.resolve() / "spawner" / f"mounts-{pod.metadata.uid}"
 
@@ -97,7 +98,7 @@ class PodDirectory:
         return self.path / "volumes" / name
 
     def work(self, container: str) -> Path:
-        """The working directory of a container without a workingDir."""
+        """The default working directory of a container that has neither an image nor a workingDir."""
         return self.path / "work" / container
 
     def layer(self, container: str, run: int) -> Path:
@@ -123,7 +124,7 @@ class PodDirectory:
         return 1 if self.logs.is_symlink() else 0
 
     def link_log_for_shippers(self, container: str, run: int, container_id: str) -> None:
-        """Adds the symlink by which log shippers find a new run's log, and removes the dangling ones."""
+        """Adds a run's log to the symlinks in /var/log/containers, and removes the pod's dangling ones."""
         if (folder := node_logs.published_folder(self.logs)) is not None:
             node_logs.add_container_link(folder, container, self.log(container, run).name, container_id)
             if run > 1:

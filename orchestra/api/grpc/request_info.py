@@ -3,15 +3,15 @@
 That service is Orchestra's gRPC API for reading and writing objects of any kind. A right is a permission such
 as "get this pod", expressed as authorization `Attributes`. Each request passes this module twice:
 
-1. Before the handler runs, access control checks the rights that the rule from `access_rule_for` returns.
+1. Before the handler runs, access control checks the request's rights. `access_rule_for` tells it which.
 2. The handler calls `representation_for`. Its result, a "representation", converts the objects of one kind
    between their form in requests and responses and their form in the store.
 
 A custom kind may be so new that this master (control plane server) does not know it in the first step. Its
 rights are then checked in the second step.
 
-A `Resource`, here named `version`, is one API version of a kind, such as Widget in example.com/v2. All
-versions of a kind share one `Kind` object, `version.stored`, which describes the objects as they are stored.
+A `Resource`, here named `version`, is one API version of a kind, such as Widget in example.com/v2. Its
+attribute `stored` is the `Kind`, which is the same for all versions.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -43,8 +43,8 @@ _REQUESTS_WITH_OBJECT: Final = (api.CreateRequest, api.UpdateRequest, api.ApplyR
 RightsFunction = Callable[[Kind, Any], Sequence[Attributes]]
 
 _built_in_representation = cache(ObjectRepresentation)
-# Set by the access rule for the current call: a request about a custom kind, and the version of that kind
-# whose rights have been checked.
+# Passed from the first step to the second within one gRPC call: a request about a custom kind, and the
+# version of that kind for which access control has checked the rights.
 _CHECKED: Final[ContextVar[tuple[object, Resource] | None]] = ContextVar("checked", default=None)
 
 
@@ -63,8 +63,8 @@ async def representation_for(objects: ObjectStore, method: str, request: Any) ->
         checked_request, checked_version = checked
         if checked_request is request:
             return CustomRepresentation(objects, checked_version, request)
-    # The CustomResourceDefinition may have just been created through another master, so wait for this
-    # master's cache of them (`objects.defined`).
+    # The CustomResourceDefinition may have just been created through another master. Wait until this master
+    # knows every kind that has been defined so far.
     await objects.defined.catch_up()
     version = _custom_version(objects.kinds, request)
     if version is None:
@@ -94,7 +94,7 @@ def _built_in_kind(request: Any) -> Kind | None:
     """Returns the request's built-in kind, or None for any other kind. Raises: BadRequest, NotFound."""
     if type(request) in _REQUESTS_WITH_OBJECT:
         # `request.object` is a protobuf oneof with a field for each built-in kind, and the field `custom`.
-        # `unwrap` returns the value of the field that is set. `Kind.oneof` is the name of a kind's field.
+        # `unwrap` returns the value of the field that is set.
         obj = unwrap(request.object)
         if obj is None:
             raise BadRequest("the request has no object: set one of the fields of object")
@@ -113,10 +113,11 @@ def _built_in_kind(request: Any) -> Kind | None:
 def find_custom_version(kinds: Registry, name: str) -> Resource | None:
     """Returns the served version of a custom kind for any name that kubectl accepts, or None."""
     # First try the fully qualified forms, PLURAL.VERSION.GROUP and KIND.VERSION.GROUP.
-    first, _, rest = name[:_NAME_CHARS_MAX].partition(".")
+    plural_or_kind, _, rest = name[:_NAME_CHARS_MAX].partition(".")
     version, _, group = rest.partition(".")
-    # `find` looks up a plural, and `named` a kind's name.
-    found = kinds.find(group, version, first) or kinds.named(f"{group}/{version}", first)
+    found = kinds.find(group, version, plural=plural_or_kind) or kinds.named(
+        f"{group}/{version}", kind=plural_or_kind
+    )
     if found is not None and not found.stored.is_built_in:
         return found
     # Then try the other forms, such as short names and names without a version.
@@ -130,6 +131,7 @@ def _custom_version(kinds: Registry, request: Any) -> Resource | None:
         return find_custom_version(kinds, request.resource)
     found = kinds.named(request.object.custom.api_version, request.object.custom.kind)
     if found is not None and found.stored.is_built_in:
+        # `oneof` is the name of the kind's field in `request.object`.
         raise BadRequest(f"a {found.kind} is not a custom object: send it in the field {found.stored.oneof}")
     return found
 
@@ -201,13 +203,13 @@ RIGHTS: Final[Mapping[str, RightsFunction]] = {
     "Get": _rights_by_name("get"),
     "List": _rights_by_selector("list"),
     "Watch": _rights_by_selector("watch"),
-    "Create": _rights_by_object("create", ""),
+    "Create": _rights_by_object("create", subresource=""),
     "Update": _rights_by_object("update"),
-    "UpdateStatus": _rights_by_object("update", "status"),
+    "UpdateStatus": _rights_by_object("update", subresource="status"),
     "Patch": _rights_by_name("patch"),
-    "Apply": _rights_by_object("patch", ""),
-    "Delete": _rights_by_name("delete", ""),
+    "Apply": _rights_by_object("patch", subresource=""),
+    "Delete": _rights_by_name("delete", subresource=""),
     "DeleteCollection": _rights_by_selector("deletecollection"),
-    "GetScale": _rights_by_name("get", "scale"),
+    "GetScale": _rights_by_name("get", subresource="scale"),
     "UpdateScale": _update_scale_rights,
 }

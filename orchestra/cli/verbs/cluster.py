@@ -3,12 +3,13 @@
 An "open" cluster has neither TLS nor authentication. `cluster secure` takes it, while it runs, through the
 stages OPEN, PREPARING (the masters get their keys), MOVING (credentials work, but are optional) and SECURE.
 The masters (control plane servers) do the work, mostly the leader, which is the one that runs the
-controllers. The commands here only request each step and poll the SecurityStatus.
+controllers. An "agent" is a node's daemon, like the kubelet. The commands here only request each step and
+poll the SecurityStatus.
 
 An "authority" is a certificate authority (CA) of the cluster. A master or a node is "behind" until it has the
 newest stage and keys, and a Secret is behind until it is encrypted with the newest key. A "join string" is
-the token with which a new machine joins the cluster. A ".keys file" is saved beside a backup, and has the
-cluster's keys that are needed to restore it.
+the token with which a new machine joins the cluster. A ".keys file" is written beside each backup, and
+contains the secret keys without which the backup cannot be restored.
 
 A `Session` is one run of a command: its flags' values (`options`), its API client and its output.
 """
@@ -65,7 +66,7 @@ async def _wait_for_status(
     Raises: OrchestraError after --timeout, with `remedy` in its message.
     """
     started_at = time.monotonic()
-    backoff = Backoff(20, 1000)
+    backoff = Backoff(initial_ms=20, limit_ms=1000)
     last_printed = ""
     while True:
         status = await fetch_status()
@@ -91,7 +92,8 @@ async def _secure(session: Session) -> int:
         session.print_line("The cluster is secure already.")
         return 0
     remedy = "start them with this version of Orchestra, and run this again"
-    # Each call of `secure` requests the next stage: up to MOVING with `close=False`, and else up to SECURE.
+    # Each call of `secure` advances the cluster towards SECURE. With `close=False` it stops at MOVING, where
+    # callers without credentials are still accepted.
     await _wait_for_status(
         session, lambda: session.client.secure(close=False), lambda status: status.stage >= MOVING, remedy
     )
@@ -133,8 +135,10 @@ async def _secure(session: Session) -> int:
 async def _ensure_caller_has_credentials(session: Session) -> None:
     """Creates an administrator for the caller and saves its token, so that the caller is not locked out."""
     settings = session.settings
+    # `settings.server` has the masters' addresses, separated by commas.
     is_one_machine = "," not in settings.server or all(map(is_loopback, settings.server.split(",")))
-    # The system user that runs a master needs no credentials on the master's own machine.
+    # `caller_is_local` means that this command runs on the master's machine, as the system user that owns the
+    # master. That user needs no credentials there, but would at masters on other machines.
     is_owner = is_one_machine and (await session.client.security_status()).caller_is_local
     # UNSECURED is the identity of a caller without credentials in an open cluster.
     if is_owner or (await session.client.whoami()).name != UNSECURED.name:
@@ -173,7 +177,6 @@ async def _status(session: Session) -> int:
             state = "signs"
         else:
             state = "trusted"
-        # This is a time such as 2026-01-01T00:00:00Z.
         created = format_seconds(authority.created_seconds)
         lines.append(f"Authority:\t{authority.id[:8]} {state}, made {created}")
     if status.stage >= MOVING:
@@ -185,7 +188,6 @@ async def _status(session: Session) -> int:
     if status.stage != OPEN:
         lines.append(f"Masters behind:\t{', '.join(status.masters_behind) or '<none>'}")
         lines.append(f"Nodes behind:\t{', '.join(status.nodes_behind) or '<none>'}")
-    # `align` turns the tabs into aligned columns.
     session.write(align("\n".join(lines) + "\n"))
     return 0
 
@@ -244,7 +246,7 @@ async def _encrypt(session: Session) -> int:
         raise UsageError("name at least one RESOURCE, such as configmaps or widgets.example.com")
     resources = []
     for word in session.arguments:
-        # A name of a built-in kind, such as `cm`, is replaced by its resource. Other words are sent as given.
+        # A built-in kind is sent by its full resource name (`cm` becomes `configmaps`), and others as given.
         kind = kind_named(word)
         resources.append(kind.resource if kind else word)
     remedy = "start all masters with this version of Orchestra, and run this again"

@@ -1,9 +1,9 @@
 """Prints a short explanation of why a pod is not scheduled, for `describe`, `rollout status` and `wait`.
 
-It is the short form of `orchestra why`, which simulates the scheduler in the command line. If the cluster is
-too large for that, or the user may not list enough objects, it falls back on the scheduler's Event about the
-"nearest" node, the one that comes closest to fitting the pod. The scheduler's code is imported only once a
-pod is known to be unschedulable.
+It is the short form of `orchestra why`, which lists the cluster's objects and runs the scheduler's code on
+them locally. If the cluster is too large for that, or the user may not list enough objects, this module falls
+back on the scheduler's Event about the "nearest" node, the one that comes closest to fitting the pod. The
+scheduler's code is imported only once a pod is known to be unschedulable.
 
 A `Session` is one run of a command: its settings, its API client and its output. `printable` escapes the
 characters with which a text could control the terminal.
@@ -44,6 +44,7 @@ async def unschedulable_pods(session: Session, obj: ApiObject) -> Sequence[core.
     else:
         if not kind.is_built_in:
             return []
+        # A strategy has the logic that is specific to one kind.
         strategy = strategy_of(kind)
         if not strategy.pod_template(obj):
             return []
@@ -89,8 +90,8 @@ async def scheduling_hint(session: Session, obj: ApiObject) -> list[str]:
         from orchestra.control.why.query import explain_scheduling
 
         try:
-            # `files` would have the file names of objects that were read from manifests. `may_write` would
-            # allow dry-run requests to create pods, which show how admission changes them.
+            # `files` is empty because the object comes from the cluster, and not from a manifest file. With
+            # `may_write=False` the simulation only reads, and does not even create pods as a dry run.
             (result,) = await explain_scheduling(
                 ClusterReader(session, limit=_LISTED_MAX), [obj], files={}, may_write=False
             )
@@ -107,9 +108,9 @@ async def scheduling_hint(session: Session, obj: ApiObject) -> list[str]:
 
 
 async def print_scheduling_hints(session: Session, obj: ApiObject, explained: set[str]) -> None:
-    """Prints a hint on stderr whenever pods of a workload keep waiting for a new reason, until cancelled.
+    """Polls a workload's pods until cancelled, and prints a hint on stderr when some stay unschedulable.
 
-    It adds the scheduler's messages that it has explained to `explained`.
+    `explained` has the scheduler's messages for which a hint has been printed, so that none is repeated.
     """
     import asyncio
 

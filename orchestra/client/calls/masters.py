@@ -30,7 +30,8 @@ class MastersCalls:
         """Returns the cluster's status, as the leader sees it.
 
         The response's field `detours` lists the nodes that cannot reach one of the masters. With
-        `try_masters`, up to 100 nodes first try to connect to every master, which updates that list.
+        `try_masters`, the leader first asks up to 100 nodes to test their connection to every master, so that
+        the list is up to date.
         """
         request = api.ClusterStatusRequest(try_masters=try_masters)
         return await self._connection.unary(
@@ -48,10 +49,10 @@ class MastersCalls:
         )
 
     async def home_root(self, *, timeout: float | None = None) -> bytes:
-        """Returns the root certificate, as PEM, of the cluster's own CA for HTTPS sites with private names.
+        """Returns, as PEM, the root certificate of the cluster's private CA for the HTTPS sites it serves.
 
-        That CA signs for names that a public CA would refuse, as on a home network. The first call creates
-        it.
+        That CA signs certificates for host names that a public CA would refuse, such as those of a home
+        network. The first call creates the CA, and later calls return the same certificate.
         """
         answer = await self._connection.unary(
             lambda endpoint: endpoint.cluster.HomeRoot, api.HomeRootRequest(), write=False, timeout=timeout
@@ -70,7 +71,7 @@ class MastersCalls:
     async def add_member(
         self, name: str, peer_addresses: Sequence[str], *, learner: bool = True, timeout: float | None = None
     ) -> api.MembersResponse:
-        """Adds a member for a master that will be started next; `added` in the response is its id.
+        """Registers a new master before it is started. The response's `added` is the new member's id.
 
         Raises: AlreadyExists, PreconditionFailed.
         """
@@ -119,7 +120,7 @@ class MastersCalls:
         best_error: ApiError | None = None
         while True:
             endpoint = await self._connection.endpoint(attempts)
-            # This keeps the channel open until `call_ended`, even if the client fails over to another master.
+            # Until `call_ended`, the channel counts as in use, and the client does not close it on failover.
             endpoint.call_began()
             call = endpoint.cluster.Snapshot(api.SnapshotRequest(), timeout=attempts.seconds_left())
             started = False
@@ -130,7 +131,7 @@ class MastersCalls:
                 return
             except CallError as error:
                 api_error = self._connection.api_error(error)
-                # `sent` is False if the master has certainly not processed the request.
+                # `error.sent` is False if the request has certainly not been processed by the master.
                 was_sent = error.sent
                 if started or not isinstance(api_error, Unavailable):
                     raise api_error from None
@@ -141,6 +142,6 @@ class MastersCalls:
             if best_error is None or was_sent:
                 best_error = api_error
             self._connection.fail_over(endpoint)
-            # With `answered`, retries may go on longer: a master is up, and may be electing a leader.
+            # Once a master has been reached, the client retries for longer, to outlast a leader election.
             if not await attempts.wait_for_retry(answered=was_sent):
                 raise best_error from None

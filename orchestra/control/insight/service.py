@@ -2,9 +2,11 @@
 
 The service answers the web dashboard and the diagnostic commands `orchestra why` and `orchestra doctor`. It
 gives an overview of the cluster's health, explanations of problems, and the history. An explanation consists
-of "steps" (`pb.Step`), each of which is one finding. The history has "samples" of resource usage, and "marks"
-for events such as a rollout or a lost node. `orchestra/api/requests/insight.py` receives the calls on every
-master, and forwards them here. The context variable CALLER holds the authenticated user of the current call.
+of "steps" (`pb.Step`), each of which is one finding. The history has "samples" of resource usage, and
+"marks", which record when something happened, such as a rollout or the loss of a node.
+
+`orchestra/api/requests/insight.py` receives the calls on every master (control plane server), and forwards
+them here. The context variable CALLER holds the authenticated user of the current call.
 """
 
 import asyncio
@@ -37,7 +39,7 @@ if TYPE_CHECKING:
 # "Advice" is the step that says why no node takes a pod, and which changes would help. Finding it means
 # simulating the scheduler on the whole cluster, so it is cached for this long.
 _ADVICE_SECONDS: Final = 20.0
-_ADVICE_KEPT: Final = 64
+_ADVICE_CACHE_ENTRIES_MAX: Final = 64
 
 
 class InsightLeader:
@@ -59,7 +61,7 @@ class InsightLeader:
     ) -> None:
         self._objects = objects
         self._sources = sources
-        # The `AgentHub`, the leader's server for the node agents (like kubelets). It also has the informers.
+        # The hub is the server to which the node agents (like kubelets) connect. It also holds the informers.
         self._hub = sources.hub
         self._history = history
         self._usage = usage
@@ -71,13 +73,14 @@ class InsightLeader:
 
     async def run(self, interval_seconds: float) -> None:
         """Runs until it is cancelled. It samples usage at this interval, or never if the interval is 0."""
-        # The supervisor restarts tasks that fail. The random number generator `rng` varies the delays.
+        # The supervisor restarts a task that fails, after a delay with random jitter from `rng`.
         async with Supervisor("insight", rng=self._objects.rng) as supervisor:
             supervisor.start("overview", self.publisher.run)
             supervisor.start("marks", self.marker.run)
             if interval_seconds:
                 sampler = UsageSampler(self._history, self._hub, self._objects.clock, interval_seconds)
                 supervisor.start("samples", sampler.run)
+            # This waits until `run` is cancelled, because it only reports tasks that are not restarted.
             await supervisor.wait_for_failure()
 
     def overview(self, request: pb.OverviewRequest) -> AsyncGenerator[pb.OverviewUpdate, None]:
@@ -97,22 +100,23 @@ class InsightLeader:
         if not ref.kind or not ref.name:
             raise BadRequest("name an object by its group, kind, namespace and name")
         if kind is None:
-            # The kind may belong to an aggregated API server, or may not be stored at all.
+            # This master stores no such kind. It may be one that an aggregated API server serves.
             return pb.Explanation()
         namespace = ref.namespace if kind.namespaced else ""
         await CALLER.get().require(Attributes("get", kind.group, kind.plural, namespace, ref.name))
         obj = await self._objects.get(kind, namespace, ref.name)
-        return await (await self._chain()).explain(obj)
+        return await (await self._new_explainer()).explain(obj)
 
     async def why_url(self, url: str) -> pb.Explanation:
         """Explains to the current caller how requests for a URL are routed. Raises: ApiError."""
-        return await (await self._chain()).explain_url(url)
+        return await (await self._new_explainer()).explain_url(url)
 
-    async def _chain(self) -> "RouteChain":
-        """Returns a new RouteChain, which builds one explanation (of an object or a URL) for the caller."""
+    async def _new_explainer(self) -> "RouteChain":
+        """Returns a RouteChain, which follows the chain of causes from a URL or an object down to pods."""
         # These modules are loaded on first use, in a thread so that the import does not block the event loop.
         module = await import_in_thread("orchestra.control.insight.why.route_chain")
         checks = await import_in_thread("orchestra.control.insight.route_checks.services")
+        # Start the informers that the explanation reads, and wait until they are synced.
         await checks.wait_for_caches(self._hub.informers)
         permissions = CallerPermissions()
         chain: RouteChain = module.RouteChain(
@@ -131,6 +135,6 @@ class InsightLeader:
                 await placement.advise(self._objects, self._usage, permissions, pod),
             )
             self._advice[key] = cached
-            if len(self._advice) > _ADVICE_KEPT:
+            if len(self._advice) > _ADVICE_CACHE_ENTRIES_MAX:
                 self._advice.popitem(last=False)
         return cached[1]

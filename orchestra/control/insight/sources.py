@@ -1,9 +1,9 @@
 """The inputs of the Insight service that come from other parts of the leading master.
 
-The leading master is the one that runs the controllers. Its Insight service answers the dashboard,
-`orchestra why` and `orchestra doctor`. The master fills these records when it assembles its control plane.
-They are read to build the dashboard's overview of the cluster, to check Ingresses, Gateways and Services for
-faults, and to explain why requests do not reach their pods.
+The leading master is the control plane server that runs the controllers. Its Insight service answers the
+dashboard, `orchestra why` and `orchestra doctor`. The service reads these dataclasses to build the
+dashboard's overview of the cluster, to check Ingresses, Gateways and Services for faults, and to explain why
+requests do not reach their pods.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -23,10 +23,10 @@ class MastersInfo:
     """The leading master's information about all masters."""
 
     own_name: str
-    # Returns the members of the Raft group, or none if the masters keep their data in an external etcd.
+    # Returns the members of the masters' Raft group. The result is empty if they use an external etcd.
     members: Callable[[], Sequence[api.ClusterMember]] = tuple
-    # Returns the Unix time of the last scheduled backup, or 0 before the first. The field is None if no
-    # backups are scheduled.
+    # None if no backups are scheduled. Otherwise a function that returns the Unix time of the last scheduled
+    # backup, or 0 if there has been none.
     last_backup: Callable[[], Awaitable[int]] | None = None
 
 
@@ -34,10 +34,10 @@ class MastersInfo:
 class InsightSources:
     """The parts of the control plane that the Insight service reads."""
 
-    # Holds the connections of the nodes' agents to this master, and this master's informers.
+    # The server to which the node agents (like kubelets) connect. It also has this master's informers.
     hub: AgentHub
     # An index of the pods that each label selector matches.
     selections: PodSelectorIndex
-    # Returns the route table that the Ingress and Gateway controllers share. It returns None until they have
-    # started, which they do when the cluster first has an Ingress or the Gateway API's CRDs.
+    # Returns the `Edge`, which has the route table of the Ingress and Gateway controllers. The result is None
+    # until those controllers start, which is when the cluster first has an Ingress or the Gateway API's CRDs.
     edge: "Callable[[], Edge | None]"

@@ -32,7 +32,7 @@ from orchestra.objects.pods.readiness import is_ready
 if TYPE_CHECKING:
     from orchestra.pb import core
 
-# sshd allows ten sessions on a connection, and a small master has little memory to spare.
+# By default, sshd allows only ten sessions per connection. Each command also takes memory on the host.
 _COMMANDS_AT_ONCE: Final = 4
 # A newly elected leader may list running masters as unreachable, but for no longer than this.
 _ELECTION_SECONDS: Final = 15.0
@@ -70,8 +70,9 @@ class SshClusterClient:
 
     def master_hosts(self) -> list[RemoteHost]:
         """Returns the hosts whose master has joined the cluster, in the order in which to try them."""
+        # `installed` describes what is installed on a host. `failure` is set once a step of the current fleet
+        # command has failed there, and such hosts are tried last.
         found = [each for each in self._remotes if each.installed.has_joined(MASTER)]
-        # `failure` is set for a host that the running fleet command has given up on.
         return sorted(found, key=lambda each: (each is not self._preferred, bool(each.failure)))
 
     async def run(self, *arguments: str, stdin: bytes = b"") -> str:
@@ -131,7 +132,7 @@ class SshClusterClient:
         }
 
     async def check_may_stop(self, name: str) -> None:
-        """Raises OrchestraError if stopping this host would leave two masters down at once."""
+        """Raises OrchestraError if this host runs a healthy master while another master is unhealthy."""
 
         async def why_not() -> str:
             down = ", ".join(masters_blocking_stop(name, await self.get_members()))
@@ -147,7 +148,7 @@ class SshClusterClient:
                 if role == AGENT:
                     node = await self.get_node(name)
                     return "" if node is not None and is_ready(node) else "its node is not ready"
-                member = (await self.get_members()).get(name, ListedMaster("missing", "member"))
+                member = (await self.get_members()).get(name, ListedMaster(status="missing", role="member"))
             except OrchestraError as error:
                 return f"the cluster does not answer ({error})"
             return "" if member.is_healthy else f"its master is still {member.status} as a {member.role}"
@@ -155,8 +156,8 @@ class SshClusterClient:
         await poll_until_ok(why_not, self._timeout_seconds)
 
     async def is_connected(self, name: str) -> bool:
-        """Whether a node's agent is connected now. The Ready condition may predate a restart or a restore."""
-        # The masters forward this command to the agent, so it succeeds only if the agent is connected.
+        """Whether a node's agent is connected now, which a stale Ready condition would not reveal."""
+        # Listing a node's images is only a probe: a master has to ask the node's agent for the list.
         try:
             await self.run("image", "ls", f"--node={name}")
         except CommandFailed as error:
@@ -207,7 +208,7 @@ class SshClusterClient:
             "nodeName": node,
             "restartPolicy": "Never",
             "tolerations": [{"operator": "Exists"}],
-            # In Orchestra the image is optional. Without one, the container runs the node's own `true`.
+            # Unlike Kubernetes, Orchestra allows a container without an image. It runs the node's own `true`.
             "containers": [{"name": "check", "command": ["true"]}],
         }
         manifest = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
@@ -256,7 +257,7 @@ class SshClusterClient:
             if name in members:
                 if members[name].role == "leader":
                     await self.run("member", "move-leader")
-                    # This call switches to the new leader's host.
+                    # This makes `run` use the new leader's host, and not that of the master being removed.
                     await self.get_members()
                 await self.run("member", "remove", name)
             return

@@ -3,12 +3,12 @@
 Objects are plain JSON values here. `orchestra.objects.custom` and the command line use this package:
 
     schema = CustomSchema(version.schema.openAPIV3Schema)
-    unknown = schema.prune(obj)
+    unknown_fields = schema.prune(obj)
     schema.default(obj)
-    violations = schema.validate(obj, old)
+    violations = schema.validate(obj, old=obj_before_the_update)
 
-Start reading at `schema.py`, and at `nodes.py` for the compiled form of a schema. `checks/` validates the
-schema itself, when a CustomResourceDefinition is written.
+Start reading at `schema.py`. `nodes.py` turns a schema into the tree of SchemaNodes that these methods walk.
+`checks/` validates the schema itself, when a CustomResourceDefinition is written.
 """
 
 from orchestra.objects.schemas.nodes import SchemaNode

@@ -6,9 +6,8 @@ Source: Kubernetes' pkg/apis/resource/validation.
 Each rule adds its findings to `errors`. A syntax check, such as `names.dns_label`, returns an error message,
 or None for a valid value. `errors.check` runs one, and returns whether the value has passed.
 
-An error added to `errors.lenient` rejects a write through the Kubernetes REST API. A write through
-Orchestra's own gRPC API succeeds with a warning, so that manifests which Orchestra 0.4.0 accepted keep
-working.
+`errors.lenient` collects the errors of rules that Orchestra 0.4.0 did not enforce. The Kubernetes REST API
+rejects a write with such an error. Orchestra's own gRPC API only warns, so that old manifests keep working.
 """
 
 import re
@@ -23,6 +22,7 @@ _REQUESTS_MAX = 32
 _SUBREQUESTS_MAX = 8
 # The longest CEL expression. It is also the limit on a driver's opaque parameters.
 _EXPRESSION_BYTES_MAX = 10 * 1024
+# The most attributes and capacities of a device, counted together.
 _ATTRIBUTES_MAX = 32
 _VALUE_LENGTH_MAX = 64
 _IDENTIFIER = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,31}")
@@ -49,6 +49,7 @@ def validate_claim_spec(errors: FieldErrors, spec: resource.ResourceClaimSpec, p
         errors.too_many(f"{devices_path}.requests", len(devices.requests), _REQUESTS_MAX)
     for field in ("constraints", "config"):
         errors.lenient.max_items(f"{devices_path}.{field}", len(getattr(devices, field)), _REQUESTS_MAX)
+    # The names that constraints and configurations may refer to. `errors.unique` adds each name to the set.
     request_names = set[str]()
     for index, request in enumerate(devices.requests):
         item_path = f"{devices_path}.requests[{index}]"

@@ -18,8 +18,8 @@ from orchestra.pb import autoscaling as v1
 from orchestra.pb import autoscaling_v2 as v2
 
 _Json: TypeAlias = dict[str, Any]
-# For each metric source: the fields in the annotation, each with its path in v2. If the path ends with `!`,
-# the annotation has the field even if it is unset in v2, with the value "0".
+# For each metric source, this maps the name of a field in the annotation to its dotted path in v2. A trailing
+# `!` marks a field that the annotation always has: if it is unset in v2, it is written as "0".
 _FieldPaths: TypeAlias = Mapping[str, Mapping[str, str]]
 
 _RESOURCE_TARGET_PATHS: Final = {
@@ -77,11 +77,11 @@ _STATUS_PATHS: Final[_FieldPaths] = {
     },
 }
 # The fields of the scaling rules for one direction of `spec.behavior`.
-_RULES: Final = ("stabilizationWindowSeconds", "selectPolicy", "policies", "tolerance")
-# The keys of the annotations for other metrics, current metrics, conditions and behavior. The list also has
-# the keys scale-down-tolerance and scale-up-tolerance, which `to_stored` removes without reading them.
+_SCALING_RULE_FIELDS: Final = ("stabilizationWindowSeconds", "selectPolicy", "policies", "tolerance")
+# The annotation keys for the metrics other than CPU, the current metrics, the conditions and the behavior.
+# This module never reads or writes the remaining ROUND_TRIP_ANNOTATIONS, and `to_stored` only removes them.
 _METRICS, _CURRENT, _CONDITIONS, _BEHAVIOR = ROUND_TRIP_ANNOTATIONS[:4]
-_SAME_IN_STATUS: Final = ("observedGeneration", "lastScaleTime", "currentReplicas", "desiredReplicas")
+_COMMON_STATUS_FIELDS: Final = ("observedGeneration", "lastScaleTime", "currentReplicas", "desiredReplicas")
 
 
 class AutoscalersView(View[v2.HorizontalPodAutoscaler, v1.HorizontalPodAutoscaler]):
@@ -153,7 +153,7 @@ def _common_fields(obj: Any) -> _Json:
                 obj.spec.scaleTargetRef, ("kind", "name", "apiVersion")
             )
     if obj.HasField("status"):
-        fields["status"] = _present_fields(obj.status, _SAME_IN_STATUS)
+        fields["status"] = _present_fields(obj.status, _COMMON_STATUS_FIELDS)
     return fields
 
 
@@ -209,10 +209,10 @@ def _spec_of(flat_metrics: list[_Json]) -> _Json:
         for source in _SPEC_PATHS.keys() & metric.keys():
             target = metric[source].setdefault("target", {})
             if source == "object" and "averageValue" in target and target.get("value") == "0":
-                # `_flat` writes "0" for an unset value, as Kubernetes does. A target of 0 would be invalid.
+                # This "0" stands for an unset value (see `_FieldPaths`), and would fail validation in v2.
                 del target["value"]
-            is_total = "value" in target and (source == "external" or "averageValue" not in target)
-            by_value = "Value" if is_total else "AverageValue"
+            is_value_target = "value" in target and (source == "external" or "averageValue" not in target)
+            by_value = "Value" if is_value_target else "AverageValue"
             target["type"] = "Utilization" if "averageUtilization" in target else by_value
     return {"metrics": metrics}
 
@@ -233,7 +233,7 @@ def _behavior(behavior: v2.HorizontalPodAutoscalerBehavior) -> Any:
     behavior_json = to_json(behavior)
     return _with_keys(
         {
-            direction: {name: behavior_json[direction].get(name) for name in _RULES}
+            direction: {name: behavior_json[direction].get(name) for name in _SCALING_RULE_FIELDS}
             if direction in behavior_json
             else None
             for direction in ("scaleUp", "scaleDown")
@@ -261,10 +261,11 @@ def _decode_annotation(
     Returns an empty message if the annotation is missing or malformed.
     """
     try:
-        # `large_json` parses like `json`, but lets other threads run. `strict=False` ignores unknown fields.
+        # `large_json.loads` has the same result as `json.loads`. `strict=False` ignores unknown fields.
         decoded = decode(message, reshape(large_json.loads(annotations.get(key, ""))), strict=False)
     except (ValueError, TypeError, AttributeError, RecursionError):
         return message()
+    # `problems` lists the fields that could not be decoded.
     return message() if decoded.problems else decoded.message
 
 

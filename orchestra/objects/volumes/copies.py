@@ -1,8 +1,8 @@
 """The record of a volume's snapshots and replica, and of the operation that is running on the volume.
 
-Orchestra's built-in provisioner stores a PersistentVolume in a *home folder* on one node. The volume can be
-moved to another node, and can have snapshots. A replicated volume also has a *replica*: a periodic copy on
-another node, to which the volume fails over if its node is lost.
+Orchestra's built-in provisioner stores a PersistentVolume on one node, in a folder of its own, the *home
+folder*. The volume can be moved to another node, and can have snapshots. A replicated volume also has a
+*replica*: a periodic copy on another node, to which the volume fails over if its node is lost.
 
 The command line requests an operation by writing a `Task` into the record, and the leading master's
 controller (`control.controllers.storage.volume_copies`) carries it out. During the last stages of a task the
@@ -34,8 +34,8 @@ FAILOVER_SECONDS: Final = "failoverSeconds"
 REPLICATED_PARAMETERS: Final = {COPY_SECONDS: "180", FAILOVER_SECONDS: "120"}
 # The name by which commands refer to the replica, in place of a snapshot's name.
 REPLICA: Final = "replica"
-# After the cluster's store is restored from a backup, a node may have data that the store does not expect
-# there. That data is set aside as a snapshot whose name has this prefix.
+# After the cluster is restored from a backup, a node may have data of a volume that the restored objects
+# place on another node. That data is not deleted, but kept as a snapshot whose name has this prefix.
 SET_ASIDE: Final = "set-aside-"
 SNAPSHOTS_MAX: Final = 64
 # The controller recognizes by this text in a node agent's error that the node lacks the disk space for a
@@ -92,8 +92,8 @@ class Task:
     node: str = ""
     # The name of the snapshot that is taken, restored or removed.
     name: str = ""
-    # Whether the task may delete pods that have no controller, and restore a snapshot whose files have
-    # changed.
+    # Whether the task may delete pods that have no controller, and restore a snapshot whose files no longer
+    # match its checksum.
     force: bool = False
     stage: str = ASKED
     cancelled: bool = False
@@ -103,20 +103,20 @@ class Task:
     problem: str = ""
     # A description of the copied data, for the final message.
     summary: str = ""
-    # The stage whose copying this volume has finished, or "". Volumes that share a pod move together, so this
-    # one then waits for the others before it enters the next stage, which resets the field to "".
+    # Volumes of the same pod move together, and enter each stage together. When this volume has finished the
+    # copying of its current stage and waits for the others, `ready` equals `stage`. Otherwise it is "".
     ready: str = ""
 
 
 @dataclass(slots=True)
 class Cleanup:
-    """Work that a node still has to do after a task or a change of the replica. There are three cases:
+    """Work that a node still has to do after a task or a change of the replica.
 
-    - Only `remove` is set: the node deletes these folders.
-    - Only `keep` is set: the node's data of the volume is outdated, for example after a move. The node
-      renames it to `keep.folder`, and the controller adds `keep` to the record as a snapshot or the replica.
-    - Both are set: a task has failed while INSTALLING, perhaps after renaming the old data to `keep.folder`.
-      The node deletes the folders in `remove`. If `keep.folder` exists, the controller adds it as a snapshot.
+    - With only `remove`, the node deletes those folders.
+    - With only `keep`, the node has outdated data of the volume, for example after a move. It renames that
+      data to `keep.folder`, and the controller then records `keep` as a snapshot or as the replica.
+    - With both, a task has failed in the stage INSTALLING. The node deletes the folders in `remove`. If the
+      task had already renamed the old data to `keep.folder`, the controller records `keep` as a snapshot.
     """
 
     node: str
@@ -145,10 +145,11 @@ class Copies:
     ended: TaskOutcome | None = None
     snapshots: list[Copy] = field(default_factory=list)
     replica: Copy | None = None
-    # The node to which the data is copied at the next update of the replica. `replica.node` can differ.
+    # The node that gets the next copy for the replica. `replica.node` is the node that has the last copy.
     replica_node: str = ""
     # Why the last attempt to update the replica failed, or "".
     problem: str = ""
+    # The clean-ups that nodes have yet to do.
     chores: list[Cleanup] = field(default_factory=list)
 
     def all(self) -> list[Copy]:
@@ -215,7 +216,7 @@ def write_copies(volume: storage.PersistentVolume, copies: Copies) -> None:
     annotations[COPIES] = json.dumps(fields)
     # `node_of` returns the node with the volume's home folder.
     values = {volumes.COPY_NODES: ",".join(sorted(copies.nodes() - {volumes.node_of(volume)}))}
-    # Without a task that holds the volume, before or after this write, HOLD is left as it is.
+    # Other code may set HOLD too, so it is changed only if the old or the new task puts the volume on hold.
     if was_held or _hold_reason(copies.task):
         values[volumes.HOLD] = _hold_reason(copies.task)
     for name, value in values.items():

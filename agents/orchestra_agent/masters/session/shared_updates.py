@@ -1,12 +1,13 @@
-"""Decodes the updates that the master sends to all node agents alike, and lets a new session resume them.
+"""Decodes the updates that are the same for all node agents, and lets an agent resume them after a reconnect.
 
-The shared objects are Services, EndpointSlices, and the nodes' IPs and pod CIDRs. The master encodes their
-changes once for all agents, as a compressed `Pack` in which each EndpointSlice is a binary patch. It adds a
-bookmark, an opaque value that identifies the resulting state. An agent presents its last bookmark when it
-reconnects, and then receives only what has changed since.
+A node agent (like the kubelet) gets updates over its session, a gRPC stream to the master (the control plane
+server). The shared objects are Services, EndpointSlices, and the nodes' IPs and pod CIDRs. The master encodes
+their changes once for all agents, as a compressed `Pack` in which each EndpointSlice is a binary patch. It
+adds a bookmark, an opaque value that identifies the resulting state. An agent presents its last bookmark when
+it reconnects, and then receives only what has changed since.
 
-In `agent_v1.proto`, an `Order` is one changed object and `Orders` is a batch of them. The agent's handler of
-the session (`daemon/master_handler.py`) calls this module, which does no I/O. See docs/orders.md.
+In `agent_v1.proto`, an `Order` is one changed object and `Orders` is a batch of them.
+`daemon/master_handler.py` calls this module, which does no I/O. See docs/orders.md.
 """
 
 import zlib
@@ -33,12 +34,12 @@ class Bookmark:
         return self._value
 
     def begin(self, orders: wire.Orders) -> None:
-        """Clears the bookmark before a batch that changes shared objects, and so has a new bookmark.
+        """Clears the stored bookmark if the batch that is about to be applied has a new one.
 
         If the session ends with the batch half applied, neither bookmark describes the node's objects.
         """
-        # A master of an older release changes them without sending bookmarks. So a session's first batch
-        # clears the bookmark in any case.
+        # A master of an older release sends no bookmarks, so its updates would leave the stored one stale.
+        # That is why the first batch of a session always clears it.
         if self._is_first or orders.HasField("bookmark"):
             self._value = b""
             self._is_first = False
@@ -88,7 +89,7 @@ class SharedUpdateDecoder(Bookmark):
 
     def _add(self, pack: wire.Pack, expanded: wire.Orders) -> None:
         expanded.orders.extend(pack.orders)
-        # An EndpointSlice appears in `pack.orders` only when it was deleted.
+        # Changed EndpointSlices arrive as patches in `pack.slices`. One in `pack.orders` has been deleted.
         for order in pack.orders:
             if order.object.HasField("endpoint_slice"):
                 metadata = order.object.endpoint_slice.metadata

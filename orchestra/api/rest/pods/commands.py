@@ -1,13 +1,12 @@
 """The REST handlers of `pods/exec` and `pods/attach`, over a WebSocket or SPDY.
 
 They implement Kubernetes' remote command protocol. It has one channel for each standard stream, one for the
-size of the terminal, and one on which the server reports the outcome. The bytes are relayed through
-`PodStreams` to the agent (the node daemon, like the kubelet) on the pod's node. `assembly.py` registers the
-handlers.
+size of the terminal, and one on which the server reports the outcome. The handlers run in a master (a control
+plane server), which relays the bytes through `PodStreams` to the node agent (like the kubelet) of the pod.
 
 A channel's `inbox` buffers the bytes that the client has sent on it, and `inbox.discard` drops these and all
 later ones. `serve(connection, work, grace_seconds)` reads from a connection while `work` runs, and then
-closes it. If the client closes first, it cancels `work` after `grace_seconds`.
+closes it. If the client closes first, `work` is cancelled after `grace_seconds`.
 """
 
 import asyncio
@@ -56,7 +55,8 @@ _SPDY_PROTOCOLS_WITH_RESIZE: Final = ("v4.channel.k8s.io", "v3.channel.k8s.io")
 _SPDY_PROTOCOLS: Final = (*_SPDY_PROTOCOLS_WITH_RESIZE, "v2.channel.k8s.io", _V1)
 # These protocols send the outcome as a Status. Older ones send only the text of an error.
 _PROTOCOLS_WITH_STATUS: Final = (PROTOCOL_V5, *PROTOCOLS_V4)
-# A client may close right after it has sent a file. The command has this long to read the rest.
+# A client that pipes a file to stdin may disconnect before the command has read all of it. The command then
+# has this long to read the rest.
 _INPUT_GRACE_SECONDS: Final = 30.0
 # A command with a terminal waits this long for the terminal's size, so that it does not start without one.
 _SIZE_WAIT_SECONDS: Final = 0.1
@@ -77,7 +77,7 @@ class CommandHandlers:
         self._pod_streams = pod_streams
 
     async def exec(self, call: RestCall) -> None:
-        """Runs a command. As in Kubernetes, it keeps running if the client disconnects."""
+        """Runs a command. As in Kubernetes, it keeps running if the client disconnects (`outlasts_call`)."""
         query = call.query
         exec_request = streams.ExecRequest(
             command=query.all("command"), stdin=query.flag("stdin"), tty=query.flag("tty"), outlasts_call=True
@@ -87,7 +87,7 @@ class CommandHandlers:
     async def attach(self, call: RestCall) -> None:
         """Attaches to a container's main process.
 
-        With `detach_at_end`, the end of the client's input ends the call, and the container keeps running.
+        As in Kubernetes, a client that closes its stdin is detached from the container (`detach_at_end`).
         """
         await self._connect(call, streams.StreamRequest(attach=streams.AttachRequest(detach_at_end=True)))
 
@@ -157,7 +157,7 @@ class _Relay:
         self._stream_request = stream_request
         self.protocol = protocol
         self.channel_types = channel_types
-        # By type. The code for the WebSocket or for SPDY fills it before `run` is called.
+        # The open channels by their type. `_over_websocket` or `_over_spdy` fills this before `run`.
         self.channels: dict[str, StreamChannel] = {}
 
     @property
@@ -201,17 +201,17 @@ class _Relay:
             if type_ in channels
         ]
         try:
-            first = None
+            first_input = None
             if _RESIZE in channels:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(_SIZE_WAIT_SECONDS):
-                        first = await inputs.get()
+                        first_input = await inputs.get()
                         command = (
                             stream_request.exec if stream_request.HasField("exec") else stream_request.attach
                         )
-                        command.size.CopyFrom(first.size)
+                        command.size.CopyFrom(first_input.size)
             async with contextlib.aclosing(
-                self._pod_streams.open(stream_request, _serialized_inputs(first, inputs))
+                self._pod_streams.open(stream_request, _serialized_inputs(first_input, inputs))
             ) as outputs:
                 async for message in outputs:
                     output = streams.StreamOutput.FromString(message)
@@ -229,8 +229,8 @@ class _Relay:
 
 
 async def _over_websocket(request: HttpRequest, relay: _Relay) -> None:
-    # `is_bulk` makes the WebSocket fit for files: it accepts larger messages, and waits for a slow client
-    # before it closes.
+    # The streams may carry whole files, as for `kubectl cp`. With `is_bulk`, the WebSocket accepts larger
+    # messages, and gives a slow client time to read all output before it closes.
     socket = await request.websocket(relay.protocol, is_bulk=True)
     input_numbers = [_CHANNEL_TYPES.index(each) for each in (_STDIN, _RESIZE) if each in relay.channel_types]
     connection = WebSocketConnection(socket, relay.protocol, len(_CHANNEL_TYPES), input_numbers)
@@ -249,6 +249,7 @@ async def _over_spdy(request: HttpRequest, relay: _Relay) -> None:
     all_opened = asyncio.Event()
 
     def accept(channel: StreamChannel, headers: Mapping[str, str]) -> bool:
+        """Registers a channel that the client has opened. Returns False to refuse it."""
         type_ = headers.get("streamtype", "")
         if type_ not in _CHANNEL_TYPES:
             return False
@@ -275,10 +276,10 @@ async def _over_spdy(request: HttpRequest, relay: _Relay) -> None:
 
 
 async def _serialized_inputs(
-    first: streams.StreamInput | None, inputs: asyncio.Queue[streams.StreamInput]
+    first_input: streams.StreamInput | None, inputs: asyncio.Queue[streams.StreamInput]
 ) -> AsyncIterator[bytes]:
-    if first is not None:
-        yield first.SerializeToString()
+    if first_input is not None:
+        yield first_input.SerializeToString()
     while True:
         yield (await inputs.get()).SerializeToString()
 

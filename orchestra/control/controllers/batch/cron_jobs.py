@@ -1,12 +1,13 @@
 """The CronJob controller, which starts Jobs on a schedule and deletes old ones.
 
 `plans/cron_jobs.py` decides which Job is due. This module performs the writes, records the events, and sets a
-timer for the next scheduled time. A *notice* is an event that the plan asks for, such as a missed schedule.
-`unless_gone` awaits a write, and returns None if the object has been deleted or replaced meanwhile.
+timer for the next scheduled time. A *notice* is the type, reason and message of an Event that the plan wants
+recorded, such as a warning about missed start times.
 
-A Key is a CronJob's (namespace, name), and a reconcile returns DONE if it asks for no requeue. OwnWrites
-makes the writes and remembers them by key, so that the next reconcile can wait until the informers show them.
-Its `mutate` applies a function to the newest version of an object, and writes the result.
+A Key is a CronJob's (namespace, name), and a reconcile returns DONE if it asks for no requeue. `OwnWrites` is
+the controller's API client. It remembers the writes for each key, so that the next reconcile can wait until
+the informers show them. Its `mutate` applies a function to the newest version of an object, and writes the
+result. `unless_gone` awaits a write, and returns None if the object has been deleted or replaced meanwhile.
 """
 
 from collections.abc import Sequence
@@ -35,6 +36,7 @@ class CronJobsReconciler:
     """Creates a Job at each time of a schedule, and deletes old ones."""
 
     def __init__(self, context: ControllerContext) -> None:
+        # `rng` is the source of the random jitter in the queue's retry delays.
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._clock = context.clock
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
@@ -143,7 +145,8 @@ class CronJobsReconciler:
 
         def record_job(live: batch.CronJob) -> None:
             live.status.lastScheduleTime.seconds = scheduled_time
-            live.status.active.extend(cron_jobs.status_of(live, [job]).active)
+            references_to_job = cron_jobs.status_of(live, owned=[job]).active
+            live.status.active.extend(references_to_job)
 
         # The status records the Job at once. Otherwise, if a user deleted the Job before the next reconcile,
         # it would be created again for the same scheduled time.

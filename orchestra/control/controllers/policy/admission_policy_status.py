@@ -47,19 +47,20 @@ class PolicyStatusReconciler:
     async def reconcile(self, key: str) -> ReconcileResult:
         """Checks a policy whose spec is newer than its status."""
         await self._writes.wait_until_cached(key, self._policies)
-        policy = self._policies.get("", key)
+        policy = self._policies.get(namespace="", name=key)
         if policy is None or policy.status.observedGeneration >= policy.metadata.generation:
             return DONE
         # The type checker is imported late, so that a cluster without policies never loads it.
         checking = await import_in_thread("orchestra.objects.expressions.type_checking")
-        # The kinds, each in one API version, that the expressions are checked against: those that the
-        # policy's rules match, and its paramKind.
-        resources = checking.forms_to_check(policy.spec, self._kinds)
+        # The expressions are checked against the schemas of the resources that the policy's rules match, and
+        # of its paramKind. (The type checker's word for a kind in one API version is "form".)
+        matched_resources, param_resource = checking.forms_to_check(policy.spec, self._kinds)
         status = copy.deepcopy(policy.status)
         status.observedGeneration = policy.metadata.generation
-        # Calls with the same `queue_name` run one at a time, which leaves threads free for disk I/O.
+        # Calls with the same `queue_name` run one at a time, so type checks cannot fill the thread pool.
         checked = await compute_in_thread(
-            partial(checking.type_check, policy.spec, *resources), queue_name="type-checking"
+            partial(checking.type_check, policy.spec, matched_resources, param_resource),
+            queue_name="type-checking",
         )
         status.typeChecking.CopyFrom(checked)
         await self._writes.write_status(key, policy, status)

@@ -4,8 +4,7 @@ The checks explain to a user why a URL that the cluster should serve does not wo
 `entry_points` checks Ingresses, Gateways, HTTPRoutes and GRPCRoutes, and `services` checks a Service's ports.
 The result of each check is an `observations.Observation`: one statement about an object, with its severity.
 
-`monitor` runs the checks over the whole cluster for the dashboard's overview, from which the health check
-command `orchestra doctor` takes its findings. `control/insight/why` runs them for one object or URL, for the
-dashboard's "Why?" and for `orchestra why`. The leader (the control plane server that runs the controllers)
-imports this package only when a user first asks for any of these.
+`monitor` runs the checks over the whole cluster. The dashboard's overview and the command `orchestra doctor`
+show its results. `control/insight/why` runs the checks for one object or URL, for the dashboard's "Why?" and
+for `orchestra why`. The control plane server imports this package only when a user first needs a check.
 """

@@ -9,10 +9,10 @@ dashboard's advice. A change is one that the user could make, such as lowering t
     changes, request_sizing   propose changes that might make a node accept the pod
     commands                  builds the commands that make such changes
     simulation                places a workload's pods one after the other, as the scheduler would
-    reasons                   describes why a node rejects a pod, with resource amounts and names
+    reasons                   says in detail why a node rejects a pod, such as how much memory it lacks
     subject                   the pod or workload that the user asks about
     model                     a copy of the cluster on which changes can be tried and undone
     formatting                resource amounts and lists of names as text
 
-The scheduler's own filters decide every answer. This package only describes why they reject a node.
+Whether a node accepts a pod is always decided by running the real scheduler's filters.
 """

@@ -10,7 +10,7 @@ reasons:
 3. Those counts stay equal, and the new node has fewer "siblings" (pods of the same controller).
 4. The siblings are equal too, and the new node is clearly less loaded.
 
-None of these improvements can be repeated indefinitely, so pods never move in circles.
+Every move has to be a strict improvement of one of these kinds, so that pods do not move back and forth.
 
 A "shape" has the fields of a pod that affect scheduling, and a "counter" counts pods by topology domain. The
 "view" is a model of the nodes and their pods, and a `SchedulingCycle` runs the scheduler's filters and scores
@@ -51,7 +51,7 @@ OWNER_KINDS: "Final[tuple[Kind[ReplicaSetLike], ...]]" = (REPLICA_SET, REPLICATI
 ANNOTATION: Final = "orchestra.dev/rebalance"
 # A move that only balances load needs a target whose load is below this fraction of the source's. A smaller
 # gain is not worth a restart.
-_LOAD_SHARE: Final = 0.9
+_TARGET_LOAD_RATIO_MAX: Final = 0.9
 # For each workload, moves are tried only from this many nodes, those where its pods are the most crowded.
 _SOURCES_TRIED: Final = 8
 
@@ -113,8 +113,8 @@ def plan_moves(
         yield None
     for pod in pods:
         if pod.status.phase not in FINISHED:
-            # A pod that a NetworkPolicy selects needs a node that can enforce policies. So the shape includes
-            # the name of the first such policy, or "".
+            # In Orchestra, a pod that a NetworkPolicy selects is scheduled only to nodes that can enforce
+            # policies. `first_of` returns the name of the first policy that selects the pod, or "".
             shape = shape_of(pod, selections.first_of(pod))
             view.place(pod.metadata.uid, pod.spec.nodeName, shape)
             owned.setdefault(shape.owner, []).append(pod.SerializeToString())
@@ -180,7 +180,7 @@ def _placed_shape(view: ClusterView, pod: core.Pod) -> PodShape:
 
 
 class _Crowding(NamedTuple):
-    """How crowded a node is for a new pod. `load` includes that pod, and the two counts do not."""
+    """How crowded a node is for a new pod. `load` includes the new pod, and the other fields do not."""
 
     # For each of the pod's spread and anti-affinity rules, the other matching pods in the node's domain.
     rule_counts: tuple[int, ...]
@@ -197,14 +197,15 @@ def _rule_counters(view: ClusterView, shape: PodShape) -> list[DomainCounter]:
         for is_required in (True, False)
         for _, _, counter in spread_counters(view, shape, is_required=is_required)
     ]
-    # Anti-affinity terms have a negative weight. A term's `scope` selects pods, and `key` is its topologyKey.
+    # `terms` has the pod's affinity terms, and its anti-affinity terms with a negative weight. A term's
+    # `scope` says which pods it matches, and `key` is its topologyKey.
     found += [
         view.topology.counter(PodQuery((term.scope,)), term.key)
         for term in shape.rules.terms
         if term.weight < 0
     ]
-    # Siblings are also spread over the zones, unless the pod has a spread constraint, a preferred node
-    # affinity or a pod affinity. EACH_ZONE counts them by zone, with one more domain for nodes without one.
+    # By default, the scheduler spreads siblings over the zones. `spreads_by_zone` is false if the pod's own
+    # rules replace that default. EACH_ZONE makes the counter count per zone instead of per node.
     return [*found, sibling_counter(view, shape, EACH_ZONE)] if spreads_by_zone(view, shape) else found
 
 
@@ -214,7 +215,7 @@ def _crowding_on(view: ClusterView, shape: PodShape, nodes: Iterable[NodeView]) 
     siblings = sibling_counter(view, shape)
     found = []
     for node in nodes:
-        # The "scored" amounts are the requests, with a default amount for each pod that has none.
+        # `scored_*` are the resource requests, with kube-scheduler's default for a pod that requests nothing.
         cpu = (node.scored_cpu_millis + shape.scored_cpu_millis) / (node.allocatable.get("cpu") or 1)
         memory = (node.scored_memory_bytes + shape.scored_memory_bytes) / (
             node.allocatable.get("memory") or 1
@@ -227,17 +228,17 @@ def _crowding_on(view: ClusterView, shape: PodShape, nodes: Iterable[NodeView]) 
 def _is_better(new: _Crowding, old: _Crowding) -> bool:
     if new.rule_counts != old.rule_counts:
         return all(left <= right for left, right in zip(new.rule_counts, old.rule_counts, strict=True))
-    return (new.siblings, new.load) < (old.siblings, old.load * _LOAD_SHARE)
+    return (new.siblings, new.load) < (old.siblings, old.load * _TARGET_LOAD_RATIO_MAX)
 
 
 def _best_move(cycle: SchedulingCycle, owner: "ScalableObject", pods: Sequence[core.Pod]) -> Move | None:
-    # A replacement is assumed to have the shape of the youngest pod. Pods of another shape, such as those
-    # that were resized in place, are not moved.
+    # The youngest pod stands in for the replacement, which does not exist yet. Pods whose shape differs from
+    # it, for example after an in-place resize, are not moved.
     by_age = sorted(pods, key=lambda pod: (pod.metadata.creationTimestamp.seconds, pod.metadata.name))
     view = cycle.view
     shape = _placed_shape(cycle.view, by_age[-1])
     sources = {view.nodes[p.spec.nodeName]: p for p in by_age if view.placed_shape(p.metadata.uid) == shape}
-    # These numbers include the pod to be moved, which is still in the view. They only order the nodes.
+    # The most crowded nodes are tried first. Counting the pod to be moved is harmless, as this only sorts.
     sort_keys = {
         node: (sum(each.rule_counts), each.siblings, each.load)
         for node, each in zip(sources, _crowding_on(view, shape, sources), strict=True)
@@ -263,8 +264,9 @@ def _move_from(
     view.release(uid)
     once_gone = cycle.best_nodes(shape)
     rejections = cycle.rejection_reasons(shape, source)
-    # The required anti-affinity and maxSkew rules that the pod violates where it is. An exclusion has the
-    # `nodes` that one rule forbids for the pod, and `is_resolvable` is true only for these two kinds of rule.
+    # Find the required anti-affinity and maxSkew rules that the pod violates on its node. An exclusion is the
+    # set of `nodes` that one rule forbids. Testing `is_resolvable` leaves out the other exclusions, which are
+    # for pod affinity or a missing topology label.
     broken = [
         exclusion.reason
         for exclusion in cycle.exclusions(shape)

@@ -24,10 +24,12 @@ class TaintToleration:
 
     def score(self, candidates: Candidates) -> NodesByValue:
         """Scores 100 for no untolerated PreferNoSchedule taint, and 0 for as many as the worst node has."""
-        # `view` is the scheduler's view of the cluster, and `nodes` is the set of nodes to choose from.
-        view, shape, nodes, _ = candidates
-        # The nodes by their number of untolerated PreferNoSchedule taints. The first argument is the key
-        # under which this is cached.
+        # `view` is the scheduler's model of the cluster, and `nodes` has passed the filter plugins.
+        view = candidates.view
+        shape = candidates.shape
+        nodes = candidates.nodes
+        # Groups all nodes by their number of untolerated PreferNoSchedule taints. The first argument is the
+        # key under which the result is cached.
         by_count = view.node_index.partition(
             ("PreferNoSchedule", shape.tolerations),
             lambda node: sum(t.effect == "PreferNoSchedule" and not shape.tolerates(t) for t in node.taints),
@@ -35,8 +37,8 @@ class TaintToleration:
         if not any(by_count):
             # Every node has the count 0, so none is preferred. Nodes that a result leaves out score 0.
             return {}
-        # Some of `nodes` may lack the free resources for the pod. `value_range` skips those, and returns the
-        # lowest and the highest count among the rest.
+        # `value_range` returns the lowest and the highest count among the nodes that have enough free
+        # resources for the pod. The filter plugins have not checked that.
         _, highest = candidates.value_range({count: group & nodes for count, group in by_count.items()})
         # `map_values` converts the keys from counts to points.
         return map_values(by_count, lambda count: MAX_SCORE - MAX_SCORE * count // highest) if highest else {}
