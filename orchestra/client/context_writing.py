@@ -20,13 +20,13 @@ if TYPE_CHECKING:
 def config_content(config: Config, *, hides_secrets: bool = False) -> dict[str, Any]:
     """Returns the configuration as the data of its YAML file.
 
-    hides_secrets: for display. It replaces tokens, keys and certificates with placeholders, and keeps empty
-    values.
+    hides_secrets: for display. It replaces tokens, keys and certificates with placeholders. It also includes
+    `server` and `namespace` when they are "", which the file omits.
     """
     contexts = {}
     for name, context in config.contexts.items():
         entry = {"server": context.server, "namespace": context.namespace}
-        # PEM_KEYS are the file's keys for these three values, such as certificate-authority-data.
+        # The CA certificates, the client certificate and its private key. PEM_KEYS are their YAML keys.
         for key, pem in zip(PEM_KEYS, (context.authorities, context.certificate, context.key), strict=True):
             if pem:
                 entry[key] = (

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 AVAILABLE: Final = "Available"
 # The reason and the message of the Available condition of a local APIService.
 LOCAL_REASON_AND_MESSAGE: Final = "Local", "Local APIServices are always available"
-# The APIServices of the built-in groups, with the priority of the group and that of the version.
+# The APIServices of the built-in groups, each with (group priority, version priority). "v1." is the core API.
 BUILT_IN_PRIORITIES: Final[Mapping[str, tuple[int, int]]] = {
     "v1.": (18000, 1),
     "v1.admissionregistration.k8s.io": (16700, 15),
@@ -44,8 +44,8 @@ BUILT_IN_PRIORITIES: Final[Mapping[str, tuple[int, int]]] = {
 }
 # The group priority and the version priority of an API that a CustomResourceDefinition defines.
 CUSTOM_PRIORITIES: Final = 1000, 100
-# The masters serve the metrics API themselves while no other server does. They create no APIService for it,
-# because helm would then refuse to install metrics-server, whose chart has one of the same name.
+# Unlike Kubernetes, Orchestra has a built-in metrics API, which is used unless a metrics-server is available.
+# It has no APIService, because helm would then refuse to install metrics-server, whose chart has this one.
 METRICS_API_SERVICE: Final = "v1beta1.metrics.k8s.io"
 # The common name of the client certificate with which a master calls aggregated servers.
 FRONT_PROXY_NAME: Final = "front-proxy-client"
@@ -88,7 +88,7 @@ class DiscoveredResource(NamedTuple):
 
 
 def is_built_in(name: str) -> bool:
-    """Whether the masters serve this VERSION.GROUP themselves, whatever an APIService says."""
+    """Whether the masters always serve this VERSION.GROUP themselves. No APIService can redirect it."""
     return name in BUILT_IN_PRIORITIES or name == "v1.apiregistration.k8s.io"
 
 

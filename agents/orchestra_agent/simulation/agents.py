@@ -1,13 +1,15 @@
 """Simulated node agents for benchmarks and tests of the control plane. One process can run many of them.
 
-Each agent has a real session, which is the gRPC stream to the leader (the master that runs the controllers),
-but runs no containers. A pod is Running and ready as soon as the master has sent it and the call for its
-ServiceAccount token, if it needs one, has ended. It gets the same status and Events as from a real agent, and
-an address of the node's pod CIDR. A deleted pod is gone at once.
+A node agent is Orchestra's kubelet, and a master is a control plane server. Each simulated agent has a real
+session, which is the gRPC stream to the leader (the master that runs the controllers), but runs no
+containers. A pod is Running and ready as soon as the master has sent it and the call for its ServiceAccount
+token, if it needs one, has ended. It gets the same status and Events as from a real agent, and an address of
+the node's pod CIDR. A deleted pod is gone at once.
 
 In `agent_v1.proto`, an `Order` is one changed object and `Orders` is a batch of them. A session begins with
 a snapshot, in which the master sends the objects that the node needs. `synced` marks its last batch. The
-agent's own messages are queued in `session.outbox`. An open cluster runs without TLS and authentication.
+agent's own messages are queued in `session.outbox`. A *load* is a container's CPU and memory usage. A cluster
+is called *open* if it runs without TLS and authentication.
 """
 
 import asyncio
@@ -68,7 +70,7 @@ class SimulatedAgent:
 
     master: the masters' addresses, separated by commas.
     pods: the pods of an earlier agent of the same node, to simulate a restart.
-    handshakes: is held while the agent connects, so that the agents of one process do not stall each other.
+    handshakes: limits how many agents of one process connect at the same time.
     """
 
     def __init__(
@@ -113,8 +115,8 @@ class SimulatedAgent:
         self._listed: set[str] | None = None
         # When the current session began, by the event loop's clock.
         self._session_started_at = 0.0
-        # Keeps the master's marker for the last Service and EndpointSlice updates that were fully applied. A
-        # new session sends it back, so that the master sends only what has changed since.
+        # Like a watch's resourceVersion, the bookmark says which updates of Services and EndpointSlices the
+        # agent has applied. A new session sends it to the master, which then sends only later changes.
         self._bookmark = Bookmark()
 
     async def run(self) -> None:
@@ -125,7 +127,7 @@ class SimulatedAgent:
         """Gets a client certificate, unless the cluster is open.
 
         admin_channel: a channel without TLS to a master on this machine. The master treats the caller as an
-        administrator, because both run as the same user.
+        administrator if both processes run as the same Unix user.
         """
         key = new_key()
         try:
@@ -163,8 +165,9 @@ class SimulatedAgent:
             instance=self._instance,
             labels=labels,
             node_info=info,
-            # The agent supports the master's requests for usage reports, and tokens that come with a pod.
+            # The agent implements `follow_loads`.
             follows_loads=True,
+            # The master may send a pod's ServiceAccount token along with the pod.
             takes_tokens=True,
             bookmark=self._bookmark.start_session(),
             pods=self.pods.reports(),
@@ -192,6 +195,7 @@ class SimulatedAgent:
 
     async def apply_updates(self, orders: wire.Orders) -> None:
         """Starts or removes pods, and takes the node's own pod CIDR. It ignores all other objects."""
+        # `begin` clears an outdated bookmark, and `end` stores the new one once the whole batch is applied.
         self._bookmark.begin(orders)
         for order in orders.orders:
             changed = order.object
@@ -267,10 +271,10 @@ class SimulatedAgent:
                     self.session.outbox.record(event)
 
     def handle_drained(self, uid: str) -> None:
-        """Does nothing, because deleted pods are gone at once and do not wait for their traffic to drain."""
+        """Ignores the notice that no new connections go to a deleted pod, since that pod is gone already."""
 
     def reboot(self, order: wire.Reboot) -> None:
-        """Does nothing, because a simulated node has no machine and does not offer reboots."""
+        """Ignores the command to reboot, because a simulated node has no machine."""
 
     def follow_loads(self, uids: Sequence[str]) -> None:
         """Starts to report the usage of these pods for autoscalers, with the values from `load`."""
@@ -284,17 +288,19 @@ class SimulatedAgent:
         return self.load(pod, container)
 
     def handle_idle_query(self, query: wire.IdleQuery) -> None:
-        """Reports for how long Services have had no traffic here, so that idle ones can be scaled to zero.
+        """Tells the leader for how long the Services in the query have had no traffic on this node.
 
-        A simulated node has no traffic, so the answer is always the age of the session.
+        Orchestra uses this to scale idle workloads to zero. A simulated node has no traffic, so the answer is
+        always the age of the session.
         """
         idle_ms = int((asyncio.get_running_loop().time() - self._session_started_at) * 1000)
         self.session.outbox.report_idle(query.id, dict.fromkeys(query.services, idle_ms))
 
     def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
-        """Answers the leader's requests for usage readings. Other requests, such as for logs, time out."""
-        # The leader requests READINGS to record the pods' CPU and memory usage for the dashboard's history.
-        if order.measure.detail == metrics.READINGS:
+        """Answers the leader's requests for the pods' usage. Other requests, such as for logs, time out."""
+        # The level of detail READINGS asks for each pod's CPU and memory usage, for the dashboard's charts.
+        is_usage_request = order.measure.detail == metrics.READINGS
+        if is_usage_request:
             stub.PushUsage(
                 wire.UsageReport(id=order.measure.id, readings=self._readings()),
                 timeout=_CALL_TIMEOUT_SECONDS,

@@ -1,8 +1,7 @@
 """Wraps the handlers of etcd's services as gRPC methods that fail with etcd's errors. `server.py` uses it.
 
 The wrappers also end streams when the server stops, and implement etcd's "require leader" option: a client
-that sets it gets an error while the Raft group has no leader, instead of waiting. The wrappers set no timeout
-of their own.
+that sets it gets an error while the Raft group has no leader, instead of waiting.
 
 Orchestra serves etcd's API from its own Raft-replicated store. Each master (control plane server) is a member
 of that Raft group, and `Backend` is the local member. An `RpcStatus`, such as NO_LEADER or STOPPED, is the
@@ -36,8 +35,8 @@ from orchestra.store.kv.contract import NotProposed, StoreUnavailable
 
 log = get_logger("etcdapi")
 
-# Takes the request, and returns the response as a protobuf message or as serialized bytes. A handler that is
-# decorated with `with_encoded_requests` (`takes_encoded` tests this) gets the request as bytes too.
+# Takes the decoded request, or its bytes if `takes_encoded(handler)` is true. Returns the response as a
+# protobuf message or as serialized bytes.
 UnaryHandler = Callable[[Any], Awaitable[Any]]
 # Takes the request or the stream of requests, and writes its responses to the context.
 StreamHandler = Callable[[Any, Context], Awaitable[None]]
@@ -75,19 +74,19 @@ class MethodFactory:
             if method.client_streaming or method.server_streaming:
                 yield method_of(method, self._wrap_stream(handler))
             else:
-                request = None if takes_encoded(handler) else GetMessageClass(method.input_type)
-                # The wrapper always gets the request's bytes, and decodes them if `request` is a class.
-                yield method_of(method, self._wrap_unary(handler, request), takes_encoded=True)
+                request_class = None if takes_encoded(handler) else GetMessageClass(method.input_type)
+                # With `takes_encoded=True`, the gRPC server passes the request's raw bytes to the wrapper.
+                yield method_of(method, self._wrap_unary(handler, request_class), takes_encoded=True)
 
     def _wrap_unary(
-        self, handler: UnaryHandler, request: type[Message] | None
+        self, handler: UnaryHandler, request_class: type[Message] | None
     ) -> Callable[[Any, Context], Awaitable[Any]]:
         async def call(data: bytes, context: Context) -> Any:
             if _REQUIRES_LEADER in context.invocation_metadata() and not self._backend.status().leader:
                 await context.abort(*NO_LEADER)
             try:
                 # Decoded here, so that an invalid message gets etcd's error.
-                return await handler(data if request is None else decode_request(request, data))
+                return await handler(data if request_class is None else decode_request(request_class, data))
             except Exception as error:  # noqa: BLE001 - every error must become a gRPC status
                 await self._fail(context, error)
 
@@ -150,7 +149,7 @@ class MethodFactory:
         await context.abort(*self._status(error))
 
     def _status(self, error: Exception) -> RpcStatus:
-        # This covers etcd's own errors, and the requests that the store or Raft has refused.
+        # `status_of` knows the exceptions that have a fixed etcd error, and returns None for the others.
         status = status_of(error)
         if status is not None:
             return status

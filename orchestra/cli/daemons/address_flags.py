@@ -91,13 +91,13 @@ def with_addresses(settings: MasterSettings, virtual_ip: list[str], cluster_addr
     own_port = settings.listen.rpartition(":")[2]
     if settings.listen.startswith("unix:") or not int(own_port):
         raise UsageError("--virtual-ip and --cluster-address need a fixed TCP port in --listen")
-    # Where this master listens, the address that it gives to others, and those in --initial-cluster.
+    # This master's listening address, its address for other machines, and those of the founding masters.
     master_addresses = (settings.listen, settings.advertise, *settings.initial_cluster.values())
     for ip in virtual_ips:
         if ip in (host_of(each).strip("[]") for each in master_addresses):
             raise UsageError(f"--virtual-ip: {ip} is the address of a master: choose an unused one")
-        # These blocks are the CIDRs from which LoadBalancer Services get their addresses.
-        if any(ip_address(ip) in block for block in pool_networks(settings.ranges.pool)):
+        load_balancer_cidrs = pool_networks(settings.ranges.pool)
+        if any(ip_address(ip) in cidr for cidr in load_balancer_cidrs):
             raise UsageError(f"--virtual-ip: {ip} is in --load-balancer-pool, so a Service could get it too")
     host, port = parse_cluster_address(cluster_address) if cluster_address else (virtual_ips[0], 0)
     return replace(

@@ -5,7 +5,8 @@ calls that function, and sends the differences to the server as patches.
 
 A `Session` is one run of a command: its flags' values (`options`), its arguments and its API client. A
 `ChangePrinter` prints a line for each change, or with -o the changed objects when `finish` is called.
-`FoundObjects` has the objects that were found, and the `failures` to report at the end.
+`FoundObjects` has the objects that were found, and the `failures` to report at the end. `Reported` is the
+error that bundles several messages for the user.
 """
 
 from collections.abc import Callable, Sequence
@@ -49,8 +50,9 @@ FLAGS = (
     RECURSIVE,
     SELECTOR,
 )
-# "c" is the short form, -c.
-CONTAINERS = Flag("containers", "The name of the containers to change; * matches any text.", "c", default="*")
+CONTAINERS = Flag(
+    "containers", "The name of the containers to change; * matches any text.", short="c", default="*"
+)
 TARGETS_USAGE = "(-f FILE | TYPE NAME | TYPE/NAME)"
 
 
@@ -91,7 +93,6 @@ async def find_targets(session: Session, arguments: Sequence[str]) -> FoundObjec
     loaded = load(options.filename, recursive=options.recursive)
     selector = parse_label_selector(options.selector)
     if loaded.problems:
-        # This error has one message for each problem in the files.
         raise Reported(loaded.problems)
     options.dry_run = "client"
     return FoundObjects([obj for obj in loaded.objects if selector.matches(obj.metadata.labels)])
@@ -126,7 +127,8 @@ async def _change(
 ) -> None:
     before = to_json(obj)
     change(obj)
-    # A strategic merge patch. `before` is both the original and the current state of the three-way diff.
+    # With `before` as both the last applied and the live state, the three-way diff is an ordinary strategic
+    # merge patch from `before` to the changed object.
     patch = three_way(type(obj), before, to_json(obj), before)
     if patch and not changes.is_client_dry_run:
         # Only `set selector` has the flag --resource-version.

@@ -1,8 +1,8 @@
 """`Edge`: the state that the controllers of Ingresses, Gateways and TLS certificates share.
 
-It exists only in the leader, the master (control plane server) that runs the controllers. They put HTTP
-routing rules ("routes") into `Edge.table`, and `Edge.run` sends the changes of that table to the agent
-(kubelet) of each node that runs the HTTP proxy. `loader.py` creates the Edge.
+It exists only in the leader, the master (control plane server) that runs the controllers. These controllers
+put HTTP routing rules ("routes") into `Edge.table`. `Edge.run` sends the changes of that table to the node
+agent (Orchestra's kubelet) of each node that runs the built-in HTTP proxy. `loader.py` creates the Edge.
 
 Terms from `routes_v1.proto`:
 
@@ -29,7 +29,7 @@ from orchestra.store.informer import Informer
 
 P = ParamSpec("P")
 
-# How many rules and pieces are merged in one event loop iteration. That takes some milliseconds.
+# Limits one `take_changes` call to about this many rules and pieces, so it blocks only for some milliseconds.
 _WORK_PER_STEP: Final = 1000
 
 
@@ -90,9 +90,9 @@ class Edge:
         self.secrets = TlsSecrets(context.informers.of(SECRET))
         # Writes the Services through which clients reach the fronts.
         self.front_services = FrontServices(context, self.proxies)
-        # The controllers set the next two attributes for the code that explains why a route does not work
-        # (control/insight/route_checks). The first returns the reason and the message of each problem of an
-        # Ingress, given its namespace and name.
+        # The code that tells users why a route does not work reads the next two attributes. The controllers
+        # replace their initial values.
+        # Returns (reason, message) for each problem of an Ingress, given its namespace and name.
         self.ingress_problems: Callable[[Key], Sequence[tuple[str, str]]] = lambda key: ()
         # The informers of the Gateway API's objects, by the name of their kind.
         self.gateway_caches: Mapping[str, Informer] = {}
@@ -145,12 +145,14 @@ class Edge:
         for change in changes:
             key = change.key
             update = _encode_update(change)
-            # A key is ("certificate", NAME), ("front", NAME), or for a host a `HostKey` with three elements.
+            # A key is ("certificate", NAME) or ("front", NAME). Only the key of a host has three elements.
             is_certificate = len(key) == 2 and key[0] == "certificate"
             sent = self._sent_certificates if is_certificate else self._sent_hosts_and_fronts
             if change.removed and sent.pop(key, None) is not None:
                 other_updates[key] = update
-                if len(key) == 2 and not is_certificate:
+                is_front = len(key) == 2 and not is_certificate
+                if is_front:
+                    # Reset the deadlines by which the nodes must report on this front, in case it returns.
                     self.proxies.forget_front(str(key[1]))
             elif not change.removed and sent.get(key) != update:
                 sent[key] = update
@@ -160,8 +162,8 @@ class Edge:
             return
         for node in self.proxies.selected_nodes:
             if (outbox := self._feed.outbox(node)) is not None:
-                # With push(), a renewed certificate keeps its place in the node's queue of updates, ahead of
-                # the queued hosts that refer to it. push_all() would move it to the end.
+                # Both methods replace a queued update that has the same key. push() keeps its position, and
+                # push_all() moves it to the end. A certificate must stay ahead of the hosts that use it.
                 for name, update in certificate_updates.items():
                     outbox.push(name, update)
                 outbox.push_all(other_updates)

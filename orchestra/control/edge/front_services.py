@@ -1,10 +1,10 @@
 """Maintains the Services through which clients reach the nodes' HTTP proxies.
 
-The proxies route the traffic of Ingresses and Gateways. A *front* is one of their listening ports, such as
-443 for HTTPS. A front Service has one port for each front that is passed to `apply()`. It has no selector:
-this module writes its EndpointSlices, whose endpoints are the nodes that serve these fronts.
-`ingress/fronts.py` maintains one such Service for all Ingresses, and `gateways/status_writer.py` one for each
-Gateway.
+Unlike Kubernetes, Orchestra has built-in proxies for Ingresses and Gateways. A *front* is a port to which
+their clients connect, such as 443 for HTTPS. A *front Service* has one port for each front that is passed to
+`apply()`. It has no selector: this module writes its EndpointSlices, whose endpoints are the nodes that serve
+these fronts. `ingress/fronts.py` maintains one such Service for all Ingresses, and
+`gateways/status_writer.py` one for each Gateway.
 
 `Proxies` collects what the nodes report about their proxies. Its `front_status` has the nodes that serve a
 front, each with its addresses and the port number there. `OwnWrites` writes objects and remembers each write
@@ -64,16 +64,16 @@ class FrontServices:
 
     @property
     def has_pool(self) -> bool:
-        """Whether the cluster has a pool of load-balancer addresses. The default ServiceCIDR records it."""
-        # KUBERNETES is the default ServiceCIDR's name. `ranges_of` reads the cluster's IP ranges from it.
+        """Whether the cluster has a pool of IPs that Orchestra itself assigns to LoadBalancer Services."""
+        # Orchestra records the pool on the default ServiceCIDR, whose name is KUBERNETES ("kubernetes").
         default = self._cidrs.get("", KUBERNETES)
         return default is not None and bool(ranges_of(default).pool)
 
     def subscribe(self, changed: Callable[[Key], None]) -> list[Callable[[], None]]:
         """Calls `changed` with the key of a front Service when it or one of its EndpointSlices changes.
 
-        Callers must also call `apply()` when the nodes that serve a front change, which the signal
-        `Edge.front_status_changed` (in `context.py`) announces. Returns the functions that unsubscribe.
+        It is not called when the set of nodes that serve a front changes, so callers must watch for that
+        separately. Returns the functions that unsubscribe.
         """
 
         def handler(old: ApiObject | None, new: ApiObject | None) -> None:
@@ -142,7 +142,8 @@ class FrontServices:
         node_ports = {port.port: port.nodePort for port in spec.ports if port.nodePort and self.has_pool}
         del spec.ports[:]
         for front in fronts:
-            # A Gateway's front has a separate `target_port` on the nodes. For any other front it is 0.
+            # For a Gateway, clients connect to `port` of its Service, and the proxies listen on
+            # `target_port`. For other fronts, `target_port` is 0 and the proxies listen on `port`.
             target = intstr.of(front.target_port or front.port)
             port = spec.ports.add(name=_port_name(front), protocol="TCP", port=front.port, targetPort=target)
             if front.port in node_ports:
@@ -154,9 +155,10 @@ class FrontServices:
         # This index finds objects by the uid of their controlling owner.
         owned = self._slices.by_index(BY_CONTROLLER, service.metadata.uid)
         stale = {each.metadata.name: each for each in owned if is_front_service(each)}
-        if stale and not all(each.is_known for each in statuses.values()):
-            # Some nodes have not reported yet, as after another master has taken over the controllers. They
-            # must keep their endpoints.
+        is_every_report_in = all(each.is_known for each in statuses.values())
+        if stale and not is_every_report_in:
+            # Some nodes have not yet reported which fronts they serve, as when this controller has just
+            # started. Updating the slices now would remove those nodes' endpoints.
             return
         for wanted in _desired_slices(service, {name: each.nodes for name, each in statuses.items()}):
             if (live := stale.pop(wanted.metadata.name, None)) is None:
@@ -209,9 +211,9 @@ def _desired_slices(
         for node in nodes:
             ports_by_node.setdefault((node.name, node.addresses), []).append((port_name, node.port))
     if service.spec.type == "LoadBalancer":
-        # Any node with an endpoint may announce the load balancer's address, and would then refuse
-        # connections to the ports that it does not serve. So only the nodes that serve the most ports become
-        # endpoints.
+        # As with MetalLB, one of the nodes with an endpoint attracts the traffic for the Service's IP, on all
+        # ports. It would refuse connections to a port that it does not serve. So only the nodes that serve
+        # the most ports become endpoints.
         most = max(map(len, ports_by_node.values()), default=0)
         ports_by_node = {node: ports for node, ports in ports_by_node.items() if len(ports) == most}
     slices: dict[str, discovery.EndpointSlice] = {}

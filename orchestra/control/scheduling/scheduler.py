@@ -13,8 +13,8 @@ is a PersistentVolumeClaim. The cache has these parts:
 - `dirty` has the objects with changes to apply, as (numeric id of the kind, namespace, name).
 - `reserved` has the pods that the view has on a node, but that the informer still shows as unbound.
 - `uids` has each pod's uid by its key.
-- `previous_nodes` has the node on which an earlier attempt had reserved a pod. A new attempt begins by
-  releasing that reservation, and this remembers the node in case the attempt is interrupted.
+- `previous_nodes` has the node on which a pod was reserved before its current attempt. An attempt that is
+  interrupted has already released that reservation, so the next attempt looks up the node here.
 - `assumed` has the pods whose binding is being written, or has not reached the informer yet.
 - `preparing` has the pods that cannot be bound yet, and for which `Binder.prepare` is making other writes: it
   evicts their victims, requests their volumes, or reports them as unschedulable.
@@ -74,15 +74,15 @@ if TYPE_CHECKING:
 BATCH = 256
 # A round ends once its decisions have taken this long, so that later decisions see the latest changes.
 ROUND_NS = NS_PER_SECOND // 10
-# Choosing a node may first have to compute and cache results for thousands of nodes. That work is counted in
-# units of about a microsecond. After this many, DecisionPaused interrupts the attempt to free the event loop.
-# The pod is queued again, and its next attempt reuses the cached results.
+# Choosing a node may first have to evaluate thousands of nodes, and caches the results. That work is counted
+# in units of about a microsecond. After this many units, the exception DecisionPaused interrupts the attempt,
+# so that other tasks can run. The pod is queued again, and its next attempt reuses the cached results.
 WORK_BUDGET_UNITS = 1500
 
 _Write = Callable[[], Coroutine[None, None, None]]
-# Yields to the event loop if the tasks have used up their time slice in the loop's current iteration. With
-# `for_cache`, the scheduler shares a slice only with the informers. In the general slice, its single task
-# would starve among the hundreds of tasks that create pods.
+# Yields to the event loop once a time budget for the loop's current iteration is spent. `for_cache` selects
+# the budget that is reserved for the informers and the scheduler. The default budget is shared with the
+# controllers, whose hundreds of tasks would starve the scheduler.
 _yield_if_due = partial(yield_if_due, for_cache=True)
 
 
@@ -92,8 +92,8 @@ class _Attempt(NamedTuple):
     # The node on which the pod is now reserved, or None.
     node: str | None
     # The constraints of the pod's claims. If no node fits without preemption, `needs.obstacle` says why.
-    # `needs.unbound` has the claims that get their volumes only once a node is chosen. `needs.refused` lists
-    # the disks that are too full for the claims, each with the space that the claims need.
+    # `needs.unbound` has the claims that get their volumes only once a node is chosen. `needs.refused` has,
+    # for each node disk that is too full for those volumes, the number of bytes that they would need there.
     needs: VolumeNeeds
     # The victims that have to leave `node` first, or None.
     preemption: Preemption | None
@@ -118,7 +118,8 @@ class Scheduler:
         self._policies = informers.of(NETWORK_POLICY)
         # Finds the NetworkPolicies that select a pod.
         self.selections = PolicySelections()
-        # Tracks the disk space for new volumes. It calls `on_room` when claims that did not fit may now fit.
+        # Orchestra provisions volumes on the nodes' own disks, and this tracks their free space. It calls
+        # `on_room` when claims that did not fit may now fit.
         self.space = CapacityTracker(on_room=partial(self._retry_pods_of_claim, UNBOUND))
         self._csi_informers = informers.of(CSI_DRIVER), informers.of(CSI_STORAGE_CAPACITY)
         # Records an Event on each unschedulable pod, which names the node that comes closest to fitting it.
@@ -159,12 +160,13 @@ class Scheduler:
     def why_unplaced(self, pods: Sequence[core.Pod], node: core.Node, present: Sequence[core.Pod]) -> str:
         """Returns why `pods` could not move to a node that has the pods `present`, or "" if they could.
 
-        The controller that moves volumes between nodes asks this about the pods that use a volume.
+        Orchestra can move a volume to another node. It first asks this about the pods that use the volume.
         """
         return why_unplaced(pods, node, present, self.selections, self._cache.cycle)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        # `changed_parts` is a bit mask of the parts that the current update may have changed.
+        # While this handler runs, the informer's `changed_parts` says which top-level fields of the pod, such
+        # as spec or status, may differ between `old` and `new`.
         if (
             old is None
             or new is None
@@ -179,6 +181,8 @@ class Scheduler:
     ) -> None:
         self.selections.policy_changed(old, new)
         if old is not None:
+            # A changed or deleted policy may no longer select a pod, which may then use nodes that cannot
+            # enforce NetworkPolicies.
             self._queue.retry_unschedulable(self._clock.monotonic_ns())
             self._wake.set()
 
@@ -238,10 +242,11 @@ class Scheduler:
     async def _run_round(self) -> None:
         """Runs one round.
 
-        Rounds can overlap: if one of its writes waits for a slow admission webhook, `run_workers` starts the
-        next round in another task.
+        Rounds can overlap. `run_workers` calls this in a loop, but if a write waits for a slow admission
+        webhook, it starts the next round in another task without waiting for this one.
         """
-        # A NetworkPolicy or a namespace that was stored before a pod must be known when the pod is scheduled.
+        # Wait until these two informers have reached the same store revision as the pods' informer. A
+        # NetworkPolicy or a namespace that was stored before a pod must be known when the pod is scheduled.
         revision = self._pods.revision
         await self._policies.catch_up(revision)
         await self._namespaces.catch_up(revision)
@@ -317,22 +322,24 @@ class Scheduler:
         cache = self._cache
         uid = self._cache.uids[key]
         node, needs, preemption, rejected_shape = self._place(key, uid, pod)
-        # Unschedulable pods of the same shape are retried one at a time. `following` is the key of the next.
-        if (following := cache.unschedulable.attempt_finished(key)) is not None:
-            self._queue.retry(following)
+        # When room appears for a group of unschedulable pods, only its first pod is retried. If this was such
+        # a pod and the group still fits, the group's next pod is retried now.
+        if (next_key := cache.unschedulable.attempt_finished(key)) is not None:
+            self._queue.retry(next_key)
         if rejected_shape is None:
             cache.unschedulable.remove(key)
         else:
-            cache.unschedulable.add(key, self._queue.rank(key), rejected_shape)
+            queue_position = self._queue.rank(key)
+            cache.unschedulable.add(key, queue_position, rejected_shape)
             self._nearest.enqueue(pod, rejected_shape, needs.obstacle)
         if node is not None and preemption is None and not needs.unbound:
             cache.assumed.add(uid)
             writes.append(partial(self._binder.bind, pod, node))
             return True
         # The pod has to wait. If it waits for its volumes or its victims, it stays reserved on the node.
-        # With `is_watched`, `cache.unschedulable` checks after changes whether the pod fits, and has it
-        # retried if so. That check does not cover volumes, NetworkPolicies or preemption, so a pod that
-        # depends on those is instead retried by the queue after every change that might help.
+        # A "watched" pod is retried when `cache.unschedulable` finds that it fits. That check does not cover
+        # volumes, NetworkPolicies or preemption. So a pod that depends on those is not watched, and the queue
+        # retries it after every change that might help.
         is_watched = (
             rejected_shape is not None
             and not rejected_shape.volume_nodes
@@ -361,6 +368,7 @@ class Scheduler:
         view = self._cache.view
         cycle = self._cache.cycle
         shape = shape_of(pod)
+        # The name of one NetworkPolicy that selects the pod, or "".
         policy = self.selections.first_of(pod)
         previous_name = view.node_of(uid) or cache.previous_nodes.get(uid)
         if previous_name:
@@ -374,8 +382,8 @@ class Scheduler:
         if not needs.obstacle:
             constrained = shape
             if needs.nodes or policy:
-                # Adds the nodes that the pod's volumes allow, and the name of a NetworkPolicy that selects
-                # the pod, which keeps it off nodes that cannot enforce NetworkPolicies.
+                # Restrict the pod to the nodes that its volumes allow and, if a NetworkPolicy selects it, to
+                # those that can enforce NetworkPolicies.
                 constrained = replace(shape, volume_nodes=tuple(needs.nodes), policy=policy)
             # The node of an earlier attempt is kept if it fits, because volumes may be provisioned there.
             # `needs.selected_node` is that node according to the selected-node annotation of the claims.
@@ -398,7 +406,8 @@ class Scheduler:
                     rejected_shape = constrained
         cache.previous_nodes.pop(uid, None)
         if node is not None:
-            # `as_placed` drops the node affinity, so that the pods of a DaemonSet can share one shape.
+            # `as_placed` drops the node affinity, which no longer matters. A DaemonSet's pods differ only in
+            # that, so they then share one shape object.
             view.place(uid, node, as_placed(shape))
             cache.reserved[uid] = key
         if previous_name not in (None, node):

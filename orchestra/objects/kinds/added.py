@@ -1,4 +1,4 @@
-"""The interface through which a master's registry of served kinds sees a CustomResourceDefinition."""
+"""Describes a CustomResourceDefinition to the registry, the API server's table of served kinds."""
 
 from collections.abc import Mapping, Sequence
 
@@ -13,9 +13,10 @@ class KindDefinition:
     When the CustomResourceDefinition changes, a new instance replaces this one in the registry.
     """
 
-    # Identifies the custom kind, without a version or a schema. All revisions of the definition share it.
+    # The custom kind's group and names, such as example.com and Widget. The same instance is kept when the
+    # CustomResourceDefinition changes.
     kind: AddedKind
-    # The versions that are served, if any. A `Resource` describes the kind in one API version.
+    # The versions with `served: true`, if any. A `Resource` describes the kind in one API version.
     forms: Sequence[Resource]
     # Every version by its apiVersion, whether it is served or not.
     versions: Mapping[str, Resource]

@@ -1,7 +1,7 @@
 """Parses weekly time windows for maintenance, such as `sat,sun 02:00-05:00 Europe/Berlin`.
 
-The flag `--reboot-window` of the control plane servers sets such a window, and automatic reboots of nodes
-begin only while it is open. The default for the days is every day, and for the time zone UTC.
+Orchestra can reboot nodes automatically. With the control plane's flag `--reboot-window`, such reboots begin
+only while that window is open. The default for the days is every day, and for the time zone UTC.
 """
 
 import re

@@ -6,8 +6,8 @@ patch. `load_patch` parses a patch's JSON, `clone` copies a JSON value deeply, a
 values.
 
 No input is changed, and no output shares a list or an object with an input. Size and depth are limited. A
-strategic merge patch takes each list's merge key from the field's definition in the .proto files, such as
-`merge_key: "name"`. The result is not checked here: the caller decodes and validates it.
+strategic merge patch needs each list's patchMergeKey, which Orchestra's .proto files declare on the field, as
+in `merge_key: "name"`. The result is not checked here: the caller decodes and validates it.
 """
 
 from orchestra.objects.patches.diff import three_way

@@ -22,7 +22,7 @@ from orchestra.store.mvcc.keyindex import in_range
 from orchestra.store.mvcc.model import Compare, CompareTarget, DeleteRange, Op, Put, Range, Txn
 
 # The limit on a transaction's size, which is the length of the longest of its lists `compare`, `success` and
-# `failure`. A nested transaction's size is added to the sizes of the transactions that enclose it.
+# `failure`. Nested transactions share the limit: inside one of size 100, another may have the size 28.
 MAX_OPERATIONS = 128
 # The most levels of nested transactions.
 MAX_DEPTH = 16
@@ -35,10 +35,10 @@ MAX_LEASE_TTL_SECONDS = 9_000_000_000
 def check_txn(txn: Txn) -> None:
     """Checks that a transaction is well-formed and within the limits.
 
-    Raises: EmptyKey, RequestTooLarge, TooManyOperations, DuplicateKey, InvalidCompare, ValueProvided,
-    LeaseProvided.
+    Raises: EmptyKey, RequestTooLarge, TooManyOperations, DuplicateKey, InvalidCompare, and ValueProvided or
+    LeaseProvided if a put has a value or a lease despite `ignore_value` or `ignore_lease`.
     """
-    _check_operations(txn, MAX_OPERATIONS, 0)
+    _check_operations(txn, allowed=MAX_OPERATIONS, depth=0)
     for branch in (txn.success, txn.failure):
         # A single operation cannot overlap with itself, unless it is a nested transaction.
         if len(branch) > 1 or (branch and type(branch[0]) is Txn):

@@ -4,7 +4,7 @@ The state has etcd's data model: revisions, leases, alarms (NOSPACE and CORRUPT)
 changes that have not been compacted yet. A snapshot is a sequence of small `SnapshotChunk` messages
 (protos/orchestra/pb/store_v1.proto), in this order:
 
-    head       the index of the last applied Raft entry, the revisions and the alarms
+    head       the index of the last applied Raft entry, the current and compacted revisions, and the alarms
     leases     sorted by id
     base       every key as it was before the oldest event of the history
     history    the changes since then, in revision order; version 0 means a deletion
@@ -28,7 +28,7 @@ from orchestra.store.mvcc.leases import Lease
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Event, KeyValue
 
-# Small, because a leader encodes all chunks that may be in flight to a follower in one event loop iteration.
+# Small, because a Raft leader encodes several chunks for a follower in a row, which blocks its event loop.
 CHUNK_BYTES = 128 * 1024
 _LEASES_PER_CHUNK = 4096
 # The approximate encoded size of a record without its key and value.
@@ -46,17 +46,18 @@ def snapshot(machine: KvStateMachine) -> Iterator[bytes]:
         compact_revision=machine.compact_revision,
         alarms=[pb.Alarm(member=raised.member, alarm=raised.alarm) for raised in machine.alarms.raised()],
     )
-    # A new Raft leader restarts each lease's countdown at `remaining_seconds`, which is at most its TTL.
+    # `each.lease` is the lease's id. `remaining_seconds` is the time that it had left when that was last
+    # written to the Raft log.
     leases = [
-        (record.lease, record.ttl_seconds, record.remaining_seconds)
-        for record in sorted(machine.leases.values(), key=lambda record: record.lease)
+        (each.lease, each.ttl_seconds, each.remaining_seconds)
+        for each in sorted(machine.leases.values(), key=lambda each: each.lease)
     ]
     events = machine.history.copy()
     base_revision = events[0].kv.mod_revision - 1 if events else machine.revision
-    # `keys` returns a copy of the `KeyIndex`. Its `drain` yields the records in batches, freeing each batch.
+    # `keys()` returns a copy of the `KeyIndex`, and `drain` empties that copy while it yields its records.
     keys = chain(chain.from_iterable(machine.keys().drain()), (event.prev_kv for event in events))
-    # The base consists of the current records of the keys that no event has changed, and for each other key
-    # the record that its first event has replaced.
+    # The base has each key's record as of `base_revision`. If the key has not changed since, that is its
+    # current record. Otherwise it is the `prev_kv` of the key's first event. Newer records become None.
     base = (kv if kv is not None and kv.mod_revision <= base_revision else None for kv in keys)
     return _chunks(head, leases, base, _drained(events))
 
@@ -95,8 +96,8 @@ def _chunks(
 def _group_into_chunks(kvs: Iterable[KeyValue | None]) -> Iterator[list[KeyValue]]:
     """Groups records into chunks.
 
-    None stands for a record that `snapshot` has left out of the base. It counts towards the size too, so that
-    a long run of them cannot make one chunk take long to produce.
+    None stands for a record that is left out. It counts towards the size too, which limits how many records
+    are examined for one chunk. A chunk may therefore be empty.
     """
     records: list[KeyValue] = []
     size = 0

@@ -1,13 +1,13 @@
-"""The agent's interface to nftables, for the tables of Services and of NetworkPolicies.
+"""The node agent's interface to nftables, for the tables of Services and of NetworkPolicies.
 
-The agent is the node's daemon, like the kubelet. Several nodes may share one machine, so each has its own
-names for its tables, which `KernelNames` provides.
+The node agent is Orchestra's kubelet. Several nodes may share one machine, so each has its own names for its
+tables, which `KernelNames` provides.
 
 `commit` runs the program `nft` with commands as text. Queries use netlink directly, which is much faster than
 starting a process. All functions block.
 
-The routes and rules for pods are in the machine's own network namespace, or in a separate one if the agent is
-not root. `@netns.in_pod_network` runs a function in that namespace.
+An agent that runs as root keeps its tables in the machine's own network namespace, and any other agent in a
+separate one. `@netns.in_pod_network` runs a function in the namespace that has the tables.
 """
 
 import errno
@@ -49,11 +49,11 @@ _DELSETELEM = _SUBSYSTEM << 8 | 14
 _NEWGEN = _SUBSYSTEM << 8 | 15
 # Each message body begins with struct nfgenmsg, whose first byte is the family. Attributes follow.
 _NFGENMSG_BYTES = 4
-# Attribute types: the table's name in any message, a rule's chain, and the set and the list of set elements.
-_TABLE = 1
-_CHAIN = 2
-_SET = 2
-_ELEMENTS = 3
+# Attribute types. A number's meaning depends on the type of the message.
+_TABLE = 1  # NFTA_TABLE_NAME. Messages about rules and set elements also name their table with this number.
+_CHAIN = 2  # NFTA_RULE_CHAIN
+_SET = 2  # NFTA_SET_ELEM_LIST_SET
+_ELEMENTS = 3  # NFTA_SET_ELEM_LIST_ELEMENTS
 # The types and the body of the two messages that delimit a transaction.
 _BATCH_BEGIN = 16
 _BATCH_END = 17
@@ -66,8 +66,7 @@ _ERROR_CHARS: Final = 300
 
 
 def find_program(name: str = "nft") -> str:
-    """Returns the path of nft or of another system tool, or "" if it is not installed."""
-    # This lookup also searches the sbin directories, which an ordinary user's PATH may lack.
+    """Returns the path of a program in PATH or in an sbin directory, or "" if it is not installed."""
     return rootless.find_program(name)
 
 
@@ -109,13 +108,13 @@ def dump_set_elements(kernel: Netlink, family: int, table: str, name: str) -> It
 
 
 def has_rules(version: int, table: str, chain: str) -> bool:
-    """Whether a chain exists and is not empty. `version` is 4, 6, or 0 for inet. Raises: OSError."""
+    """Whether a chain exists and has rules. `version` is the IP version, or 0 for inet. Raises: OSError."""
     return _exists(_GETRULE, version, encode_attribute(_TABLE, table) + encode_attribute(_CHAIN, chain), DUMP)
 
 
 def has_table(version: int, table: str) -> bool:
-    """Whether a table exists. `version` is 4, 6, or 0 for inet. Raises: OSError."""
-    return _exists(_GETTABLE, version, encode_attribute(_TABLE, table), 0)
+    """Whether a table exists. `version` is its IP version, or 0 for the family inet. Raises: OSError."""
+    return _exists(_GETTABLE, version, encode_attribute(_TABLE, table), flags=0)
 
 
 def has_foreign_tables() -> bool:

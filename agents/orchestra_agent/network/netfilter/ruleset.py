@@ -11,11 +11,15 @@ adds:
 - an element for each endpoint in a map such as `tcp_endpoints`. The endpoints have indexes from 0 without a
   gap, so when an endpoint leaves, the last endpoint takes its index;
 - a chain such as `tcp_one_of_3`, which picks a random index, unless another frontend has already added it;
-- with session affinity or loadBalancerSourceRanges, a dedicated chain `service_HASH` that runs before that;
+- with session affinity or loadBalancerSourceRanges, a dedicated chain `service_HASH` that applies these, and
+  then continues with the shared chain;
 - with session affinity, a set `clients_HASH` of client addresses for each endpoint.
 
 With externalTrafficPolicy Local, a frontend has a twin with `from_outside` set, for clients outside the
 cluster. The twin uses separate maps and chains, whose names begin with `outside_`.
+
+Orchestra can scale a Service's idle workload to zero. A target has `scales_to_zero` if its Service is set up
+for that, and `holds_connections` while it is at zero: new connections then wait until a pod has started.
 
 A `NetworkLayout` has the node's network settings: its own `address`, the pod and Service CIDRs of each IP
 family (`families`), and `names`. The latter, a `KernelNames`, has the names of the node's network devices and
@@ -56,8 +60,7 @@ class Transaction:
     # The current endpoints of each UDP frontend that has changed. The caller deletes the connection tracking
     # entries of flows to other endpoints.
     changed_udp: dict[NatFrontend, set[Address]] = field(default_factory=dict)
-    # Whether it adds the chains for Services whose idle workloads are scaled to zero (see sleep_rules.py).
-    # These chains need a netfilter queue, in which a new connection waits until a pod has started.
+    # Whether it adds the chains that make connections wait in a netfilter queue, for scaling to zero.
     adds_holding_chains: bool = False
 
 
@@ -87,9 +90,10 @@ class Ruleset:
     Its first transaction replaces the tables. After a failed transaction the model is wrong, and the caller
     has to create a new Ruleset.
 
-    `epoch` is a unique name for a marker chain. Every later transaction flushes and refills that chain, and
-    so fails if something has deleted or replaced the tables. `with_timeouts` says whether the kernel supports
-    connection tracking timeout policies.
+    epoch: a unique name for the *marker chain*, which filters nothing and shows that the tables are still the
+        ones that this Ruleset has written. Every later transaction begins by flushing that chain, and so
+        fails if another program has deleted or replaced the tables.
+    with_timeouts: whether the kernel supports connection tracking timeout policies.
     """
 
     def __init__(self, layout: NetworkLayout, epoch: str, *, with_timeouts: bool = True) -> None:
@@ -126,7 +130,8 @@ class Ruleset:
     def take_transaction(self) -> Transaction:
         """Returns the transaction for all changes since the last call."""
         if self._pending.commands:
-            # Refill the marker chain. The node agent takes an empty one as a sign that the table was flushed.
+            # Give the marker chain one rule. If the caller later finds it empty, another program has flushed
+            # the table.
             for version in self.versions:
                 self._emit("add rule", version, f"{self.epoch} return")
         transaction, self._pending = self._pending, Transaction()
@@ -158,8 +163,8 @@ class Ruleset:
     def owner(self, frontend: NatFrontend) -> FrontendOwner | None:
         """Returns the owner that gets a frontend: the candidate with the lowest rank, then lowest name.
 
-        A target's `rank` is an IntEnum for the type of the frontend. For example, a node port wins against a
-        cluster IP, and a cluster IP against an external IP.
+        `Rank` is an IntEnum for the kind of address. If one Service claims an address and port as its
+        external IP, for example, it loses to the Service whose cluster IP that is.
         """
         candidates = self._candidates.get(frontend, {})
         return min(candidates, key=lambda owner: (candidates[owner].rank, owner), default=None)
@@ -209,8 +214,8 @@ class Ruleset:
             if after.get((name, key)) != value:
                 self._emit("delete element", version, f"{name} {{ {key} }}")
         for (name, key), value in after.items():
-            # The elements of USED_SET have a timeout, so the kernel may have removed one that is in `before`.
-            # They are therefore always added. Adding one that still exists does not reset its timeout.
+            # An element of USED_SET may have expired in the kernel although it is in `before`, so it is added
+            # in any case. Adding one that still exists does not reset its timeout.
             if before.get((name, key)) != value or name == USED_SET:
                 self._emit("add element", version, f"{name} {{ {key}{value} }}")
         if _needs_dedicated_chain(old) and not _needs_dedicated_chain(new):
@@ -241,8 +246,8 @@ class Ruleset:
             return {("host_ports", protocol_and_port): values[0]}
         key = f"{frontend.ip} . {protocol_and_port}"
         if target.rank is Rank.MASTER:
-            # The address of one of the cluster's API servers gets no NAT. The set `masters` exempts an API
-            # server on a loopback address from the rule that drops pods' packets to 127.0.0.0/8.
+            # This frontend is one of the cluster's API servers, and gets no NAT. Pods' packets to 127.0.0.0/8
+            # are normally dropped. The set `masters` lets them through to an API server on such an address.
             return {("services", key): " : accept", ("masters", key): ""}
         if target.rank is Rank.EXEMPT:
             # Other addresses that get no NAT, such as the cluster IP of a Service that the label
@@ -250,7 +255,8 @@ class Ruleset:
             return {("services", key): " : accept"}
         endpoint_map = _endpoint_map(frontend)
         destination = f"{frontend.ip} . {frontend.port}"
-        # `endpoint_key` writes an index in the notation that the map's keys use.
+        # The rules keep the random index in the packet's `meta priority`. So `endpoint_key` formats an index
+        # like a priority, as MAJOR:MINOR.
         elements = {
             (endpoint_map, f"{destination} . {endpoint_key(index)}"): value
             for index, value in enumerate(values)
@@ -262,10 +268,11 @@ class Ruleset:
         elements[f"{_outside_prefix(frontend)}services", key] = f" : goto {chain}"
         service_cidrs = (cidr for family in self.layout.families for cidr in family.service_cidrs)
         if not frontend.from_outside and not any(frontend.ip in cidr for cidr in service_cidrs):
-            # This set holds the frontends outside the Service CIDRs, whose clients may need SNAT.
+            # `exposed` has frontends such as node ports. The rules apply SNAT to their outside clients if the
+            # endpoint is on another machine.
             elements["exposed", key] = ""
         if target.scales_to_zero and not frontend.from_outside:
-            # This set records when the frontend was last used.
+            # Traffic resets this element's timeout, so its remaining time shows how long it has been idle.
             elements[USED_SET, key] = ""
         return elements
 
@@ -278,7 +285,7 @@ class Ruleset:
         if target.scales_to_zero and not self._has_holding_chains:
             self._has_holding_chains = True
             self._pending.adds_holding_chains = True
-            # `sleep_table` declares the chains that hold the packets to Services that are scaled to zero.
+            # `sleep_table` returns the nft text that adds HOLDING_CHAIN, USED_SET and their rules.
             for family in self.layout.families:
                 self._append(sleep_table(self.layout.names, family.version))
         if target.endpoints and (version, chain) not in self._balancing_chains:
@@ -376,7 +383,8 @@ def _dedicated_rules(
     elif target.allowed_sources is not None:
         # The Service has source ranges, but none in this IP family.
         yield "drop"
-    # The chain `impatient` sets a short connection tracking timeout for unanswered SYNs.
+    # The chain `impatient` makes the connection tracking entry of an unanswered SYN expire quickly, so that
+    # the retransmitted SYN passes through these rules again.
     yield "jump impatient"
     # For each endpoint's set, the statements that record the client in it and send it to that endpoint.
     actions = {
@@ -390,5 +398,5 @@ def _dedicated_rules(
     # A new client goes to a random endpoint: the rules match with the chances 1/n, 1/(n-1), ... and 1.
     for index, action in enumerate(actions.values()):
         yield f"numgen random mod {len(actions) - index} == 0 {action}"
-    # This last rule serves all clients without affinity, and also new clients when the sets are full.
+    # This rule is reached if the Service has no session affinity, or if a new client finds the sets full.
     yield f"goto {_balancing_chain(frontend, target)}"

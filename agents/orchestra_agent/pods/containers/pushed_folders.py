@@ -4,9 +4,9 @@ A pushed folder is an image that `orchestra push` has built without a base image
 the container takes all other files, such as Python, from the node. `runner.py` calls `adapt_to_node` for each
 run (each start of such a container).
 
-On a node without Linux namespaces, nothing can be mounted at /app. Each run then gets a copy of the folder in
-place of a writable layer, and the paths in its command, variables and working directory are rewritten to
-point to that copy.
+On a node that cannot give containers Linux namespaces, nothing can be mounted at /app. Each run then gets its
+own writable copy of the folder, and the paths in its command, environment variables and working directory
+are rewritten to point to that copy.
 """
 
 import os
@@ -40,8 +40,8 @@ async def adapt_to_node(
 ) -> ContainerSpec:
     """Checks the node's Python version, and returns the spec with which the pushed folder runs on this node.
 
-    `spec` tells the container runtime how to start the container. `context` has the inputs of that start
-    which do not come from the pod's manifest.
+    `spec` tells the container runtime how to start the container. `context` has what the node has prepared
+    for the start, such as the container's unpacked image and the pod's directory on the node.
 
     Raises: EnvironmentFailure if the version does not fit, VolumeFailure, OSError.
     """
@@ -72,15 +72,16 @@ def with_own_copy(
     """
     # The runtime's name of a container is POD/CONTAINER/RUN, where the runs are numbered.
     _, container, run = spec.container.split("/")
-    # The directory for this run's writable layer, within the pod's directory on the node.
+    # The copy goes into the directory that would otherwise hold this run's writable overlayfs layer.
     layer = directory.layer(container, int(run))
     # Remove the previous run's copy, and any copy that a failed attempt to start this run has left behind.
     for old in (directory.layer(container, int(run) - 1), layer):
         remove_tree(old)
     layer.mkdir(parents=True)
     app_copy = f"{layer.resolve()}{_APP}"
-    # This node's runtime cannot mount layers, so `layers` is one directory with all files of the image.
-    _copy_tree(spec.root.layers[0] + _APP, app_copy)
+    # Without namespaces there is no overlayfs mount, so the image was unpacked into a single directory.
+    unpacked_image = spec.root.layers[0]
+    _copy_tree(unpacked_image + _APP, app_copy)
     for volume in sorted(volumes, key=lambda each: each.target):
         link = Path(_path_in_copy(os.path.normpath(volume.target), app_copy))
         if link.parent.resolve().is_relative_to(app_copy):

@@ -1,9 +1,10 @@
-"""Translates timestamps between a node's wall clock and the master's.
+"""Translates timestamps between the wall clocks of a node and of the master (the control plane server).
 
 A Raspberry Pi without a battery-backed clock may be hours off until it reaches a time server, but controllers
 compare the timestamps in statuses with the master's clock. So the master has a `NodeClock` for each connected
-agent (the daemon on a node). It translates the timestamps in the agent's reports, and translates them back in
-the pods that the agent is sent. Ages stay correct whichever clock is wrong.
+node agent (Orchestra's kubelet). It translates the timestamps in the agent's reports, and translates them
+back in the pods that the agent is sent. A container that started a minute ago then looks a minute old on both
+machines, whichever clock is wrong.
 """
 
 from collections.abc import Iterable
@@ -56,8 +57,9 @@ class NodeClock:
         else:
             return
         for part in parts:
-            # Timestamps are truncated to seconds. Add one second, so that nothing looks older than it is.
-            _shift(part, NS_PER_SECOND - self.ahead_ns, now_ns)
+            # A timestamp is truncated to seconds, so its event may have happened up to a second later. The
+            # added second keeps the event from looking older than it is.
+            _shift(part, by_ns=NS_PER_SECOND - self.ahead_ns, latest_ns=now_ns)
 
     def pod_for_node(self, pod: core.Pod) -> core.Pod:
         """Returns the pod with its status timestamps by the node's clock: a copy, if the clocks differ."""
@@ -71,7 +73,7 @@ class NodeClock:
     def translate_to_send(self, request: Message) -> None:
         """Translates the timestamps in a message for the node, in place."""
         if self.ahead_ns:
-            _shift(request, self.ahead_ns, None)
+            _shift(request, by_ns=self.ahead_ns, latest_ns=None)
 
 
 def _statuses(reports: Iterable[agent.PodReport]) -> list[core.PodStatus]:
@@ -79,10 +81,11 @@ def _statuses(reports: Iterable[agent.PodReport]) -> list[core.PodStatus]:
 
 
 def _ahead_by_conditions(message: agent.AgentMessage, now_ns: int) -> int | None:
-    """Estimates how far the clock of an Orchestra 0.3 agent is ahead, or returns None without a timestamp.
+    """Estimates how far a node's clock is ahead, or returns None if the message has no timestamp.
 
-    Such an agent sends its time only in the node's conditions, truncated to seconds. Of the offsets that are
-    possible within that second, the result is the closest to zero.
+    Agents of Orchestra 0.3 do not set `said_ns`, so this uses the lastHeartbeatTime of the node's conditions.
+    That is truncated to seconds, which leaves a range of possible offsets, such as 2.4 to 3.4 seconds. The
+    result is the value in that range that is closest to zero.
     """
     part = message.WhichOneof("message")
     if part not in ("register", "node_report"):

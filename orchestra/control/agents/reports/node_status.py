@@ -1,7 +1,7 @@
-"""Writes the NodeReports of a connected agent (conditions, addresses and images) to its Node's status.
+"""Writes a node agent's NodeReports (conditions, addresses and images) to its Node's status.
 
-The agent's session (its stream to the master that runs the controllers) creates the writer, and runs it as a
-task.
+Unlike a kubelet, the agent does not write the status itself. It sends reports over its session, a gRPC stream
+to the master (control plane server) that runs the controllers. That master runs one writer for each session.
 """
 
 import asyncio
@@ -35,16 +35,16 @@ class NodeStatusWriter:
 
     async def run(self) -> None:
         """Writes until cancelled; retries what cannot be written."""
-        # The context variable AUTHOR tells admission who writes. This task writes as the user
-        # system:node:NAME, as a kubelet would.
+        # AUTHOR is a context variable with the user whom admission plugins see for this task's writes. Here
+        # that is system:node:NAME, as for a kubelet.
         AUTHOR.set(node_author(self._node))
         backoff = Backoff(initial_ms=50, limit_ms=2000, rng=self._objects.rng)
         while True:
             await self._wake.wait()
             self._wake.clear()
-            update = partial(update_report, report=self._newest)
+            merge_into_status = partial(update_report, report=self._newest)
             try:
-                await self._objects.mutate(NODE, "", self._node, update, subresource="status")
+                await self._objects.mutate(NODE, "", self._node, merge_into_status, subresource="status")
             except NotFound:
                 # The Node was deleted. The master then closes the session, and the agent registers again.
                 continue

@@ -1,9 +1,9 @@
 """The two controllers that use the cluster's certificate authority (CA).
 
 `SigningReconciler` combines Kubernetes' CSR signer and CSR cleaner. `RootCaReconciler` is its root CA
-publisher. `manager.py` creates both. The controller framework waits until a reconciler's `informers` are
-synced, queues `all_keys`, and calls `reconcile` for queued keys. The result DONE means that a key waits for
-the next change, and `requeue_at` also queues it at a given time.
+publisher. The controller framework waits until a reconciler's `informers` are synced, queues `all_keys`, and
+calls `reconcile` for queued keys. That returns DONE if nothing is left to do until the object changes, or
+`requeue_at(...)` to be called again at a given time.
 """
 
 import contextlib
@@ -41,10 +41,10 @@ _RETENTION_NS: Final = 86400 * NS_PER_SECOND
 
 
 class Authority(Protocol):
-    """The cluster's certificate authority. It also signs ServiceAccount tokens, for `token_secrets.py`."""
+    """The cluster's certificate authority. It also signs the tokens in ServiceAccount token Secrets."""
 
     def notify(self, method: Callable[[], None]) -> None:
-        """Registers a bound method, which is held weakly, to be called when the CA may have changed."""
+        """Subscribes a bound method to possible changes of the CA. Only a weak reference to it is kept."""
         ...
 
     def certificates(self) -> bytes:
@@ -52,7 +52,7 @@ class Authority(Protocol):
         ...
 
     def front_proxy_certificates(self) -> bytes:
-        """Returns the CA certificates, as PEM, with which aggregated API servers verify the main one."""
+        """Returns the PEM of the CAs with which aggregated API servers verify the proxying API server."""
         ...
 
     async def sign(self, request: CertificateSigningRequest) -> bytes:
@@ -122,7 +122,7 @@ class SigningReconciler:
 
 
 def _awaits_signature(request: CertificateSigningRequest) -> bool:
-    # CLIENT_SIGNER is kubernetes.io/kube-apiserver-client, the only signer that the masters implement.
+    # CLIENT_SIGNER is kubernetes.io/kube-apiserver-client, the only signer that Orchestra implements.
     return (
         request.spec.signerName == requests.CLIENT_SIGNER
         and requests.has_condition(request, requests.APPROVED)
@@ -147,6 +147,7 @@ class RootCaReconciler:
         self.informers = (self._namespaces, self._config_maps)
         for informer in self.informers:
             informer.subscribe(self._changed)
+        # This subscribes to changes of the CA.
         authority.notify(self._authority_changed)
 
     def all_keys(self) -> list[str]:
@@ -202,8 +203,8 @@ class RootCaReconciler:
             with contextlib.suppress(AlreadyExists, NotFound):
                 await self._objects.create(core.ConfigMap(metadata=metadata, data=data))
         elif dict(existing.data) != data and existing.immutable:
-            # The deletion queues the namespace again, and the next reconcile creates the ConfigMap. The
-            # options make the cached uid a precondition.
-            await self._objects.delete(CONFIG_MAP, namespace, name, delete_options(existing))
+            # The deletion queues the namespace again, and the next reconcile creates the ConfigMap.
+            only_if_same_uid = delete_options(existing)
+            await self._objects.delete(CONFIG_MAP, namespace, name, only_if_same_uid)
         elif dict(existing.data) != data:
             await self._objects.update(core.ConfigMap(metadata=existing.metadata, data=data))

@@ -1,9 +1,8 @@
 """Reads, and creates at first use, two Secrets in kube-system that are needed to issue HTTPS certificates.
 
-One holds the cluster's own CA, called the home authority. It signs certificates for Ingresses and Gateways
-with private host names, such as those under .lan or .home.arpa. The other holds the key of the cluster's ACME
-account. `issuer.py` and `acme_orders.py` call this module, and so does the API call that returns the root
-certificate.
+One holds a CA that the code calls the *home authority*, since it is meant for home networks. Orchestra uses
+it to sign certificates for Ingresses and Gateways with private host names, such as those under .lan or
+.home.arpa. The other Secret holds the key of the cluster's ACME account.
 """
 
 from collections.abc import Callable, Mapping

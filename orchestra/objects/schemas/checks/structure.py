@@ -1,10 +1,11 @@
 """Checks that the schema of a CustomResourceDefinition is structural, with Kubernetes' messages.
 
 A structural schema declares every field and its type outside of allOf, anyOf, oneOf and not. The subschemas
-under those four keywords, called "alternatives" here, may only restrict values. `check_schemas`, the entry
-point of this package, calls this module first. Time is charged to a budget in "steps" of about a microsecond,
-and `budget.spend` aborts the check with an exception when none are left. `Props` is the message
+under those four keywords, called "alternatives" here, may only restrict values. `Props` is the message
 JSONSchemaProps, which holds one schema or subschema.
+
+So that a huge schema cannot stall the server, the checks estimate their work in "steps" of about a
+microsecond. `budget.spend` subtracts steps from a fixed limit, and raises an exception when none are left.
 
 Source: https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/
 """
@@ -24,7 +25,8 @@ from orchestra.objects.schemas.work_limit import ValidationBudget
 from orchestra.objects.validation.field_checks import with_paths
 from orchestra.objects.validation.violations import FieldErrors
 
-# The keywords that are forbidden in an alternative, each with the word for "not set" in its error message.
+# The keywords that are forbidden in an alternative, each with the X of its error "must be X to be
+# structural".
 _FORBIDDEN_IN_ALTERNATIVES: Final = {
     "type": "empty",
     "description": "empty",
@@ -88,14 +90,14 @@ def check_structure(
     _StructureChecker(new_errors, budget).check_field(root, path, "at the root", depth=1)
     if not new_errors.violations:
         _check_completeness(new_errors, root, path, root, path)
-    # The empty string is the prefix for the errors' paths.
-    errors.extend("", new_errors.violations)
+    # The violations have their full paths already, so no path is put in front of them.
+    errors.extend(path="", violations=new_errors.violations)
     return not new_errors.violations
 
 
 @cache
 def is_installed(library: str) -> bool:
-    """Whether a Python package is installed. A client may lack one, and then skips checks that need it."""
+    """Whether a Python package is installed. The CLI also runs these checks, and may lack some packages."""
     return find_spec(library) is not None
 
 
@@ -107,7 +109,8 @@ def _keywords(schema: Props) -> dict[str, Any]:
 class _StructureChecker:
     """Checks all subschemas of one schema.
 
-    `depth` counts nested protobuf messages, so a property or an item is two levels below its parent.
+    `depth` counts nested protobuf messages. It grows by 2 for a property or for `items`, because a map entry
+    or a wrapper message lies between such a subschema and its parent.
     """
 
     def __init__(self, errors: FieldErrors, budget: ValidationBudget) -> None:
@@ -186,6 +189,7 @@ class _StructureChecker:
         if keywords is None:
             return
         additional = schema.additionalProperties
+        # `allows` is the boolean form of additionalProperties. An alternative may set that to false.
         for keyword in keywords:
             if keyword in _FORBIDDEN_IN_ALTERNATIVES and (
                 keyword != "additionalProperties" or additional.allows or additional.HasField("schema")
@@ -282,7 +286,8 @@ def _check_completeness(
 ) -> None:
     """Checks that a schema declares every field that `alternative` and its nested alternatives mention.
 
-    The first call passes the root as both, because Kubernetes checks only the alternatives of the root.
+    In the first call, `schema` and `alternative` are both the root schema, and only the root's allOf, anyOf,
+    oneOf and not are visited. As in Kubernetes, the alternatives of other declared fields are not checked.
     """
     for inner_path, inner in _alternatives(_keywords(alternative), alternative_path, may_name_types=False):
         _check_completeness(errors, schema, path, inner, inner_path)

@@ -10,7 +10,8 @@ _FILES = ("/proc/self/attr/apparmor/exec", "/proc/self/attr/exec")
 def confine_next_program(profile: str) -> None:
     """Makes the kernel apply the profile at this process's next exec. Raises: OSError.
 
-    Call it before the root changes, because a container could mount something over the files in /proc.
+    Call it while the process still sees the node's /proc, before it enters the container's file system.
+    There, a mount could cover the file in /proc to which this function writes.
     """
     fd = os.open(next(filter(os.path.exists, _FILES), _FILES[0]), os.O_WRONLY | os.O_CLOEXEC)
     try:

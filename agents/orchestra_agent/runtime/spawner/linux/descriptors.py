@@ -16,6 +16,7 @@ def open_descriptors() -> list[int]:
     for name in os.listdir("/proc/self/fd"):
         fd = int(name)
         try:
+            # This fails if the descriptor is no longer open.
             os.get_inheritable(fd)
         except OSError:
             # This was the descriptor that listdir itself had open.
