@@ -1,6 +1,6 @@
 """Runs pip and other programs with the Python that runs Orchestra, and describes target platforms to pip.
 
-It is used to install packages into container images, and to download wheels for remote hosts.
+It is used to install packages into container images, and to download wheels for installing on other machines.
 """
 
 import asyncio
@@ -12,7 +12,7 @@ from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
 
-# The platform tags that wheels had before PEP 600, by the minor version of glibc 2.
+# The platform tags that wheels had before PEP 600. The key 17 stands for glibc 2.17.
 LEGACY_MANYLINUX_TAGS = {17: "manylinux2014", 12: "manylinux2010", 5: "manylinux1"}
 # A program that runs pip with other environment markers (PEP 508), given as JSON in its first argument.
 # pip's --platform chooses the wheels, but pip still evaluates markers for its own machine, and has no option
@@ -31,7 +31,7 @@ async def run_python(*arguments: str, cwd: Path | None = None) -> str:
 
     Cancelling kills the program.
     """
-    # -P: the user's own modules must not hide those that the program imports.
+    # -P keeps the working directory out of sys.path, so that files there cannot shadow imported modules.
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-P", *arguments),
         cwd=cwd,

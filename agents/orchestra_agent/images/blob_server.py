@@ -1,8 +1,9 @@
 """Serves image layers to other nodes, so that not every node has to download them from the masters.
 
-Only images from the masters' built-in registry are shared this way. `in_cluster.py` starts the server, and
-reports its port and a random secret to the masters, which pass both on to the nodes that pull. The only
-request is `GET /SECRET/DIGEST`, optionally with a Range header.
+The masters are the cluster's control plane servers. They have a built-in image registry, and only its images
+are shared this way. The node agent starts this server, and reports its port and a random secret to the
+masters, which pass both on to the nodes that pull. The only request is `GET /SECRET/DIGEST`, optionally with
+a Range header.
 
 Each connection carries one request and has its own thread, so that neither disk reads nor TLS block the
 event loop.
@@ -58,7 +59,7 @@ class BlobServer:
         self.address = address
         self.port: int = self._listener.getsockname()[1]
         self.secret = os.urandom(16).hex()
-        self._threads = ThreadPoolExecutor(CONNECTIONS_MAX, "blobs")
+        self._threads = ThreadPoolExecutor(CONNECTIONS_MAX, thread_name_prefix="blobs")
         self._connections: set[socket.socket] = set()
         self._loop = asyncio.get_running_loop()
         self._accept_timer = self._loop.call_soon(self._start_accepting)
@@ -92,8 +93,8 @@ class BlobServer:
         """Hands a connection to a thread, and starts the timers that enforce its timeouts.
 
         `loop_socket` and `thread_socket` are two file descriptors of the same connection. The event loop
-        needs its own to shut the connection down, because wrapping `thread_socket` in TLS detaches that
-        socket.
+        needs its own to shut the connection down, because `SSLContext.wrap_socket` takes the descriptor away
+        from `thread_socket`.
         """
         authorized = threading.Event()
         timers = (
@@ -133,7 +134,7 @@ class BlobServer:
             connection.close()
 
     def _handle_request(self, connection: socket.socket, authorized: threading.Event) -> None:
-        http = h11.Connection(h11.SERVER, _REQUEST_BYTES_MAX)
+        http = h11.Connection(h11.SERVER, max_incomplete_event_size=_REQUEST_BYTES_MAX)
         while (request := http.next_event()) is h11.NEED_DATA:
             http.receive_data(connection.recv(_REQUEST_BYTES_MAX))
         if not isinstance(request, h11.Request):

@@ -1,6 +1,6 @@
 """Defers modules that libraries import but that our programs rarely use, until one of their names is needed.
 
-`importlib.util.LazyLoader` cannot do this, because a plain `import` statement makes it load the module.
+`importlib.util.LazyLoader` cannot do this: a later `import name` statement already triggers its loading.
 
 The programs are the command-line client, the master (the control plane), and the agent on each node.
 """
@@ -24,14 +24,15 @@ def defer_standard_modules() -> None:
     for name in _STANDARD_MODULES:
         spec = None if name in sys.modules else find_spec(name)
         if spec is not None:
-            _defer(spec, {})
+            _defer(spec, preset_attributes={})
 
 
 def defer_aiohttp_client() -> None:
     """Lets a master import aiohttp's server, `aiohttp.web`, without running `aiohttp/__init__.py`.
 
-    That file imports the client, which most masters never use, and which loads all of the machine's CA
-    certificates. A master imports aiohttp at its first HTTP/1 request, which would take almost twice as long.
+    That file imports aiohttp's client, which most masters never use, and which loads all of the machine's CA
+    certificates. A master imports aiohttp during its first HTTP/1 request. Skipping the client makes that
+    request almost twice as fast.
     """
     spec = None if "aiohttp" in sys.modules else find_spec("aiohttp")
     if spec is None or spec.origin is None:
@@ -54,8 +55,8 @@ def _defer(spec: ModuleSpec, preset_attributes: dict[str, str]) -> None:
     module = module_from_spec(spec)
     is_package = spec.submodule_search_locations is not None
     # A master imports some modules in worker threads, so two threads may use this one at once. The second
-    # must wait until the module's code has run to its end. The lock is from `_thread`, so that quick commands
-    # of the command line do not spend time on importing `threading`.
+    # must wait until the module's code has run to its end. The lock is from `_thread`, because importing
+    # `threading` would slow down the start of the command-line client.
     lock = RLock()
     has_begun = False
 

@@ -2,9 +2,9 @@
 
 `orchestra up` runs a local cluster and applies manifests to it.
 
-`watch_objects_until` watches the objects of a kind in a namespace until a function returns true for them. It
-passes them by NAMESPACE/NAME, and raises TimeoutError after the given seconds. `watch_object_until` does the
-same for one object, and passes None if it does not exist.
+`watch_objects_until` watches the objects of a kind in a namespace until a function returns true for them. The
+function gets them as a dict with keys such as "default/web". After the given seconds it raises TimeoutError.
+`watch_object_until` does the same for one object, and passes None if it does not exist.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 
 # How long `logs` waits for a first pod, as kubectl does.
 _START_SECONDS = 20.0
-# How long `up` waits for a Job to end. That is enough for a typical migration, and a long computation does
-# not block `up`.
+# How long `up` waits for a Job to end. A short Job, such as a database migration, typically ends in this
+# time. A longer Job keeps running after `up` has stopped waiting.
 _END_SECONDS = 10.0
 
 
@@ -36,6 +36,7 @@ def _starts_no_pods(job: batch.Job | None) -> bool:
 
 
 def _has_run(pod: core.Pod) -> bool:
+    """Whether a pod has left the phase Pending, or one of its init containers has started."""
     return pod.status.phase != "Pending" or any(
         each.restartCount or not each.state.HasField("waiting") for each in pod.status.initContainerStatuses
     )
@@ -88,7 +89,7 @@ async def wait_for_job(
     """Waits up to _END_SECONDS for a Job to end, and reports its outcome or why it is unfinished.
 
     `show` updates a transient progress line, and `say` prints a permanent message.
-    A failed Job raises no error, because an error would stop the cluster of `orchestra up`.
+    A failed Job raises no error, because `orchestra up` would then exit and shut down its local cluster.
     """
     namespace = job.metadata.namespace
     name = job.metadata.name

@@ -1,6 +1,7 @@
 """Connects to image registries through a SOCKS 5 proxy. `session.py` loads it only if such a proxy is set.
 
-As in Go, the proxy resolves host names, whether its scheme is socks5 or socks5h.
+Host names are always resolved by the proxy, whether its URL begins with socks5:// or socks5h://. Go's HTTP
+client, which containerd uses, does the same.
 """
 
 import contextlib
@@ -49,5 +50,5 @@ def as_registry_errors(proxy: URL, server: URL) -> Iterator[None]:
     except aiohttp.ClientOSError as error:
         if not isinstance(error.__cause__, ssl.SSLError):
             raise
-        # `cause_of` puts into words why TLS with the server has failed.
-        raise RegistryError(f"{through}: {cause_of(error.__cause__, server_side=False)}") from error
+        tls_failure = cause_of(error.__cause__, server_side=False)
+        raise RegistryError(f"{through}: {tls_failure}") from error

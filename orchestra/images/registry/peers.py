@@ -1,7 +1,8 @@
 """Copies the blobs and manifests ("pieces") of the built-in image registry between masters.
 
-`pieces.py` uses this client. It calls the other masters at the path /v2/_pieces/, which cannot collide with a
-repository's name. A "session" is the HTTP client for one master's address.
+The masters are the control plane servers. `pieces.py` uses this client, which calls them at /v2/_pieces/.
+That is no repository's path, because a repository's name cannot begin with an underscore. A "session" is the
+HTTP client for one master's address.
 """
 
 import asyncio
@@ -49,7 +50,7 @@ class PeerTransfer:
             return session, response.headers.get(MASTER_NAME_HEADER, "")
 
     async def _others(self) -> AsyncGenerator[RegistrySession, None]:
-        """Yields a session for each other master as it answers, so that a frozen master delays nothing."""
+        """Yields a session for each other master as it answers, so that one that hangs delays no others."""
         name_requests = [asyncio.create_task(self._ask_name(each)) for each in self._sessions]
         try:
             for name_request in asyncio.as_completed(name_requests):
@@ -96,7 +97,8 @@ class PeerTransfer:
         disk = self._disk
         async with aclosing(self._others()) as others:
             async for session in others:
-                # A draft is a temporary file, which `commit` stores as the piece. `run` uses a thread.
+                # `disk.run` calls a function in a thread. `disk.draft` creates a temporary file, and
+                # `disk.commit` checks its digest and renames it, after which `discard` does nothing.
                 draft = await disk.run(disk.draft)
                 url = session.url(f"_pieces/{digest}")
                 try:

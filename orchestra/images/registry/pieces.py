@@ -1,8 +1,8 @@
-"""Replicates the contents of the built-in image registry between the masters' disks.
+"""Replicates the built-in image registry's contents between the disks of the masters (control plane servers).
 
 A piece is a blob or a manifest. A push is acknowledged once a majority of masters has the piece
 (`replicate`). The other masters fetch it in the background, or when a client asks for it (`ensure_local`).
-`peers.py` does the transfers. A piece's record is its metadata in the cluster's key-value store, and
+`peers.py` does the transfers. A piece's record is its metadata in the cluster's key-value store.
 `disk.run` runs a blocking call in a thread.
 """
 
@@ -21,8 +21,8 @@ from orchestra.store.image_records import ImageRecord
 if TYPE_CHECKING:
     from orchestra.images.registry.peers import PeerTransfer
 
-# The timeout of `replicate`. A pushed piece gets its record only after that call, so the garbage collector
-# keeps a file that has no record for longer than this.
+# The timeout of `replicate`. A pushed piece's record is written only after that call. So the registry's
+# garbage collector waits longer than this before it deletes a file that has no record.
 REPLICATION_SECONDS_MAX: Final = 1800
 _FETCHES_MAX: Final = 8
 
@@ -55,7 +55,9 @@ class ReplicatedPieces:
 
     async def replicate(self, record: ImageRecord) -> None:
         """Copies a piece from this disk to other masters, until a majority has it."""
-        if copies := self._masters.image_replica_count() // 2:
+        # This master has the piece already. With 5 masters, 2 more copies make a majority.
+        copies = self._masters.image_replica_count() // 2
+        if copies:
             async with asyncio.timeout(REPLICATION_SECONDS_MAX):
                 peers = await self._peers()
                 await peers.send(record.digest, record.size, copies)

@@ -2,14 +2,15 @@
 
 The masters (the control-plane processes) serve that registry. Each blob, manifest and tag of a repository has
 one `ImageRecord`; the contents are files (see `disk.py`). A record's `size` is that of the content itself,
-and a manifest's `total` also includes everything that it refers to. `ImageRecord.put` builds the `Put` that
-writes the record in a transaction.
+and a manifest's `total` also includes everything that it refers to. `record.put()` writes nothing itself: it
+returns a `Put` operation for a transaction.
 
 The registry's garbage collector removes the blobs and manifests that nothing refers to. It first marks them,
 by setting `unused_since` to the current time, and removes them if they are still unused a day later.
 
 Writes are optimistic transactions that are retried after a conflict. Every removal of a blob or manifest also
-writes the key REMOVALS_KEY. So if that key is unchanged, all records which a writer has read still exist.
+writes the key REMOVALS_KEY. A transaction can thus require that this key was not written since a revision, to
+be sure that no blob or manifest was removed since then.
 A record's `kind` is BLOBS, MANIFESTS or TAGS.
 """
 
@@ -39,7 +40,7 @@ from orchestra.store.objects.guarded_store import GuardedStore
 
 # The number of records that one transaction changes. It is below the store's limit on operations.
 RECORDS_PER_TRANSACTION: Final = 100
-_PAGE: Final = 500
+_RECORDS_PER_PAGE: Final = 500
 _TRIES: Final = 64
 _CONFLICT_MESSAGE: Final = "others keep changing this repository: try again"
 
@@ -63,7 +64,7 @@ def unwritten_since(prefix: bytes, revision: int) -> Compare:
 class ImageRecords:
     """The registry's records in the store.
 
-    Reads are linearizable, so every master knows of a push at once. Methods raise ApiError.
+    Reads are linearizable, so every master knows of a push at once. A failure of the store raises ApiError.
     """
 
     def __init__(self, store: Store, keys: MasterKeys) -> None:
@@ -74,7 +75,7 @@ class ImageRecords:
         self._decrypting_store = GuardedStore(EncryptedStore(store, keys))
 
     async def revision(self) -> int:
-        """Returns the store's current revision."""
+        """Returns the store's current revision, which comes with the response to a read of any key."""
         return (await self.store.range(Range(REMOVALS_KEY))).revision
 
     async def scan(self, prefix: bytes, revision: int = 0, after: bytes = b"") -> AsyncIterator[KeyValue]:
@@ -84,7 +85,8 @@ class ImageRecords:
         """
         start = after + b"\0" if after else prefix
         while True:
-            page = await self._decrypting_store.range(Range(start, prefix_end(prefix), _PAGE, revision))
+            request = Range(start, prefix_end(prefix), limit=_RECORDS_PER_PAGE, revision=revision)
+            page = await self._decrypting_store.range(request)
             for kv in page.kvs:
                 yield kv
             if not page.more:
@@ -96,8 +98,8 @@ class ImageRecords:
     async def find(self, key: bytes) -> ImageRecord | None:
         """Returns the record at a key, or None if there is none.
 
-        It clears the garbage collector's mark, because a client that sees the blob or manifest may now push
-        a manifest that refers to it.
+        It resets `unused_since`, so that the garbage collector keeps the blob or manifest. A client that sees
+        it may now push a manifest that refers to it.
         """
         for _ in range(_TRIES):
             if (kv := await self.store.get(key)) is None:
@@ -147,7 +149,7 @@ class ImageRecords:
 
     async def untag(self, repository: str, tag: str) -> None:
         """Deletes a tag. The manifest that it points to stays."""
-        await self.store.commit((), [DeleteRange(key_of(TAGS, repository, tag))])
+        await self.store.commit(compare=(), ops=[DeleteRange(key_of(TAGS, repository, tag))])
 
     async def remove(self, record: ImageRecord) -> None:
         """Deletes a record. If it is a manifest's, the tags that point to it are deleted first."""

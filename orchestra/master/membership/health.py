@@ -18,7 +18,8 @@ from orchestra.store.replication.network.hello import AskHello
 
 CHECK_SECONDS: Final = 2.0
 HELLO_SECONDS: Final = 1.0
-# An Event is recorded only after this many consecutive checks with the same result, so a restart causes none.
+# An Event is recorded only after this many consecutive checks with the same result. So a master that restarts
+# quickly causes no Event.
 CHECKS_BEFORE_EVENT: Final = 2
 # The reason of the Event for a master that has recovered.
 HEALTHY: Final = "MasterHealthy"
@@ -33,7 +34,7 @@ class MemberHealth:
         self._own_id = int(member.member_id, 16)
         # The last check's diagnosis of each silent member. This and the next two are keyed by member id.
         self._diagnoses: dict[int, MemberCondition] = {}
-        # The reason that the last check found ("" if healthy), and how many consecutive checks have found it.
+        # The `reason` of the condition at the last check ("" if healthy), and for how many checks in a row.
         self._checks: dict[int, tuple[str, int]] = {}
         # The reason of each member's last event.
         self._recorded: dict[int, str] = {}
@@ -41,12 +42,12 @@ class MemberHealth:
     def conditions(self) -> Mapping[int, MemberCondition]:
         """The conditions of unhealthy members, by id.
 
-        These are a problem of this member's own disk, the silent members, and the "lagging" followers, which
-        respond but have a slow disk or are far behind the leader's log.
+        This member is unhealthy if its disk is full, stalled or slow. Another member is unhealthy if it is
+        silent, or "lagging": it responds, but has a slow disk or is far behind the leader's log.
         """
         own = self._member.disk_condition()
-        # The ids of the leader and of the followers that have responded recently and whose disks accept
-        # writes. It is empty if this member does not lead.
+        # The ids of the leader and of each follower that has responded recently and can write to its disk.
+        # It is empty if this member does not lead.
         active = self._member.active_member_ids() or ()
         # A member may have come back since the last check.
         silent = {id_: condition for id_, condition in self._diagnoses.items() if id_ not in active}
@@ -66,7 +67,7 @@ class MemberHealth:
 
     async def _check(self) -> None:
         member = self._member
-        # The same ids as in `conditions`, or None if this member does not lead.
+        # It is None if this member does not lead.
         active = member.active_member_ids()
         # `started` is false for a member that has been added to the group but has never run.
         silent = [
@@ -89,7 +90,7 @@ class MemberHealth:
             address: diagnose_silent_member(info.id, address, answer) for address, answer in answers.items()
         }
         # An address may be unreachable, or belong to another master by now. So prefer the diagnosis for an
-        # address at which this very member has answered, and fall back to that for its first address.
+        # address whose answer has the id of the silent member. Otherwise use that for its first address.
         own = (
             conditions[address]
             for address, answer in answers.items()
@@ -122,9 +123,9 @@ class MemberHealth:
 
 
 def _subject(info: MemberInfo) -> coordination.Lease:
-    """Returns the object that Events about a master refer to: a Lease, as for Kubernetes' API servers.
+    """Returns a Lease with a master's name, to serve as the involvedObject of Events about that master.
 
-    It only supplies the Event's involvedObject, and is not stored.
+    This Lease is never stored. The kind was chosen because Kubernetes represents each API server by a Lease.
     """
     lease = coordination.Lease()
     lease.metadata.name = info.name or f"{info.id:016x}"

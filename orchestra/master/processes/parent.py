@@ -1,19 +1,21 @@
-"""The parent process of a master that runs as several processes. `master/splitting.py` creates the `Parent`.
+"""The parent process of a master (a control plane server) that runs as several processes.
 
-The parent keeps the store and the listening socket. It starts one child for the control plane (scheduler,
-controllers and agents' sessions) and some for the API, restarts them when they fail, and hands each accepted
-connection to one of them. It talks to each child over a link (`link.py`), whose calls raise StoreUnavailable
-once it is lost. A master can also start as one process, and create the `Parent` when the cluster reaches a
-configured number of nodes. Its control plane then keeps running in this process until the child is ready.
+The parent keeps the store and the listening socket. It starts some children for the API, and one for the
+control plane: the scheduler, the controllers, and the server side of the node agents' gRPC streams. It
+restarts children that fail, and hands each accepted connection to one of them. It calls a child's methods
+over a socket, the child's `link`. If that socket has closed, a call raises StoreUnavailable.
+
+A master can also start as one process, and create the `Parent` when the cluster reaches a configured number
+of nodes. The control plane then keeps running in this process until the control plane's child is ready.
 
 Every EXCHANGE_SECONDS the parent calls each child's `exchange`. That call is a heartbeat, and delivers the
 `MasterState`. Each API user has a limit on requests per second and on open streaming calls such as watches.
 To enforce these limits across processes, the call also passes `Charges` in both directions: for each user,
 the requests made and the streams opened or closed since the last exchange.
 
-The masters elect one of themselves as the leader, which runs the control plane. A term is one period of
-leadership of this master. A term's `guards` are the comparisons that make the store reject a write after the
-term has ended.
+The masters elect one of themselves as the leader, whose control plane is the active one. A term is one period
+of leadership of this master, and `term.over()` waits for its end. A term's `guards` are preconditions for the
+store's transactions, which make a write fail after the term has ended.
 
 `MasterParts` has this process's components. Its `live` holds the current, reloadable settings, and `actors()`
 returns the status of each background task. Its `backend` has the store, the election, and the `names` and
@@ -72,7 +74,7 @@ _START_SECONDS: Final = 60.0
 
 
 class Parent:
-    """Runs the children: one for the control plane, and `count` - 2 API servers.
+    """Runs the children. `count` is the number of processes: this one, the control plane, and API servers.
 
     This process serves the API too, for the connections that no child can take. `stop_local_control_plane`
     stops the control plane that has been running in this process, and is None if there is none.
@@ -88,7 +90,7 @@ class Parent:
         self._backend = parts.backend
         self._engine = engine
         self._stop_local_control_plane = stop_local_control_plane
-        # CONTROLLERS is the name of the control plane's child, and STORE that of this process.
+        # The children's names. The control plane's child is named CONTROLLERS. This process is named STORE.
         self._names = [CONTROLLERS, *(f"api-{number}" for number in range(1, count - 1))]
         self._processes: dict[str, ChildProcess] = {}
         self._tasks = Supervisor("processes")
@@ -99,8 +101,8 @@ class Parent:
         self._control_changed = asyncio.Event()
         # Set once no control plane runs in this process.
         self._control_plane_moved = asyncio.Event()
-        # Whether all children have been ready at once, after which this process asks its clients to
-        # reconnect.
+        # Whether this process has asked its clients to reconnect, which it does when all children are ready.
+        # It is also set if there are no API children, and so no need to ask.
         self._has_drained = False
         # The last term that was given to a child.
         self._last_assigned_term: LeaderTerm | None = None
@@ -154,10 +156,10 @@ class Parent:
         link = ProcessLink()
         service = link.service = ParentService(self._parts, self, link, self._revision)
         async with run_child(name, link, self._revision_descriptor) as process:
-            # The new child starts with `usage.streams`, the total of open streams. That total includes the
-            # charges that this process has not sent yet. Queue those for the other children before the new
-            # one is added to `_processes`, or it would count the same streams twice.
-            self._distribute_charges(Charges(), None)
+            # The new child starts with the total of open streams, which includes those in this process's
+            # unsent charges. So queue those charges now, before the new child is in `_processes`. Otherwise
+            # it would receive them too, and count their streams twice.
+            self._distribute_charges(Charges(), source=None)
             process.pending_charges.add_streams(self._backend.gate.usage.streams)
             self._processes[name] = process
             try:
@@ -172,12 +174,12 @@ class Parent:
                 del self._processes[name]
                 # The child's streams have ended with it, so subtract them from the users' counts.
                 closed = Charges()
-                closed.add_streams(process.open_streams.streams, -1)
-                self._distribute_charges(closed, None)
+                closed.add_streams(process.open_streams.streams, sign=-1)
+                self._distribute_charges(closed, source=None)
 
     async def _serve_child(self, process: ChildProcess, service: ParentService) -> None:
         """Puts a child into service once it is ready, and then calls its `exchange` periodically."""
-        # A future with the address at which the child's control plane accepts calls, or "" for an API child.
+        # `service.is_ready` is a future. Its result is the control plane's address, or "" for an API child.
         address = await service.is_ready
         log.info("a process is ready", name=process.name, pid=process.pid)
         process.link.notify("update_settings", self._parts.live.value)
@@ -191,7 +193,7 @@ class Parent:
                 # Make the clients of this process reconnect, so that they move to the API processes.
                 self._engine.drain_connections()
         while True:
-            self._distribute_charges(Charges(), None)
+            self._distribute_charges(Charges(), source=None)
             pending_charges, process.pending_charges = process.pending_charges, Charges()
             try:
                 charges: Charges = await process.link.call("exchange", self._state(), pending_charges)
@@ -200,7 +202,7 @@ class Parent:
             # Reset the count by which `until_hung` detects a child that does not answer.
             process.silent_intervals = 0
             process.open_streams.add_streams(charges.streams)
-            self._distribute_charges(charges, process)
+            self._distribute_charges(charges, source=process)
             await asyncio.sleep(EXCHANGE_SECONDS)
 
     async def _move_control_plane(self, address: str) -> None:
@@ -209,8 +211,8 @@ class Parent:
             # Send GOAWAY, so that the node agents and masters that are connected here open new connections.
             self._engine.drain_connections()
             await run_to_completion(self._stop_local_control_plane())
-            # Elections avoid a master that is "cold", meaning that its informer caches are still filling. The
-            # child has filled its caches before it reported that it is ready.
+            # A "cold" master is one whose informer caches are still filling, and elections prefer other
+            # masters. This one is not cold, because the child fills its caches before it reports ready.
             self._backend.set_cold(False)
             leader = self._backend.election.leader
             self._is_term_used_locally = leader is not None and leader.name == self._parts.live.value.name
@@ -224,7 +226,7 @@ class Parent:
         self.broadcast_state()
 
     def _start_forwarding(self) -> None:
-        """Switches this process to running without a control plane: calls for it are forwarded."""
+        """Makes this process's API server forward the control plane's calls to the child that runs it."""
 
         def address() -> str:
             return self._control_address
@@ -254,7 +256,8 @@ class Parent:
                 break
             self._last_assigned_term = term
             self._is_term_used_locally = False
-            # A write to the election's entry in the store ends the term, and the election begins the next.
+            # The guards require that LEADER_KEY was not written since the term began. So rewriting it with
+            # the same value ends the term. As the Raft leader, this master then begins a new one.
             try:
                 await self._backend.store.txn(Txn(term.guards, [Put(LEADER_KEY, b"", ignore_value=True)]))
             except StoreUnavailable as error:
@@ -277,9 +280,10 @@ class Parent:
                 )
                 async with Supervisor("leader") as tasks:
                     tasks.start("events", recorder.run)
-                    # Starts the health checks and the backups. Backups call `self.parts()` for their data.
-                    self._backend.lead(tasks, recorder, self)
-                    # Report these tasks too, but not "events": the control plane has a task of the same name.
+                    # Starts the health checks and the backups. A backup calls the method `Parent.parts`.
+                    self._backend.lead(tasks, recorder, items=self)
+                    # Report these tasks too, except the first, "events". The control plane already reports a
+                    # task with that name.
                     parts.extra_actors = lambda: (*self._tasks.status(), *tasks.status()[1:])
                     try:
                         await term.over()
@@ -287,9 +291,9 @@ class Parent:
                         parts.extra_actors = self._tasks.status
 
     async def parts(self, *, images: bool, volumes: bool) -> AsyncGenerator[backup.ItemPart, None]:
-        """Yields the images and volume data for a scheduled backup. This implements `BackupItems`.
+        """Yields the built-in registry's images and the PersistentVolumes' data for a scheduled backup.
 
-        They come from the control plane's child, because only it can reach the agents, which have the
+        They come from the control plane's child, because only it can reach the node agents, which have the
         volumes.
         """
         try:
@@ -305,13 +309,14 @@ class Parent:
 
     def _hand_over(self, transport: asyncio.BaseTransport, first_bytes: bytes) -> bool:
         """Hands a new connection to a child. Returns True if this process must drop it, and not serve it."""
-        # `is_secure` says whether every caller needs credentials. A child's `connections` is the socket over
-        # which it is passed connections.
-        if connection_handoff.is_from_agent_or_master(first_bytes, self._backend.gate.keys.is_secure):
+        # A child's `connections` is the Unix socket over which `send` passes it a connection. `send` returns
+        # whether that has worked.
+        cluster_uses_tls = self._backend.gate.keys.is_secure
+        if connection_handoff.is_from_agent_or_master(first_bytes, cluster_uses_tls):
             control = self._processes.get(CONTROLLERS)
             # Once the control plane has left this process, do not serve such a connection here: every call on
             # it would have to be forwarded to the child. If the child is not ready, drop the connection, so
-            # that the agent tries another master. If there is no other master, queue it for the child.
+            # that its client tries another master. If there is no other master, send it to the child anyway.
             may_wait = self._control_plane_moved.is_set() and len(self._backend.names()) == 1
             if control is not None and (control.is_ready or may_wait):
                 connection_handoff.send(control.connections, transport, first_bytes)
@@ -396,7 +401,7 @@ class Parent:
             # A child that has exited meanwhile uses no keys.
             with contextlib.suppress(StoreUnavailable):
                 await first_of(asyncio.shield(service.is_ready), process.link.lost.wait())
-                # The "trust version" is the version of the stored record of the cluster's keys.
+                # "Trust version" is the child's name for the version of the cluster's keys.
                 await process.link.call("wait_for_trust_version", version)
 
     async def scrape_all(self) -> dict[str, Metrics]:

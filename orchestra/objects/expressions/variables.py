@@ -64,7 +64,8 @@ _NAMESPACE: Final = _object(
         ),
     ),
 )
-# The variables for permission checks. RESOURCE_CHECK is the type of a check that already names a resource.
+# The variables for permission checks. RESOURCE_CHECK is the CEL type of
+# `authorizer.group(...).resource(...)`.
 AUTHORIZER_VARIABLES: Final = {
     "authorizer": AUTHORIZER,
     "authorizer.requestResource": RESOURCE_CHECK,
@@ -82,7 +83,7 @@ def declare_variables(params: CelType | None, obj: CelType = DYN) -> dict[str, C
 
 
 def variables_type(fields: Mapping[str, CelType]) -> CelType:
-    """Returns the type of a policy's `variables`. It reflects later additions to `fields`."""
+    """Returns the type of a policy's `variables`. Entries added to `fields` later become its fields too."""
     return object_type("kubernetes.variables", fields)
 
 
@@ -90,7 +91,7 @@ def variable_field_type(result: CelType) -> CelType:
     """Returns the type of `variables.<name>`, given the type of that variable's expression.
 
     Only primitives, lists and maps keep their type. Everything else becomes dyn. Among the kinds of types,
-    "opaque" is a library's type without fields, and "parameter" is a type variable. A type's `params` are its
+    "opaque" is a type without visible fields, and "parameter" is a type variable. A type's `params` are its
     type arguments, such as the item type of a list.
     """
     if result.kind in ("list", "map"):

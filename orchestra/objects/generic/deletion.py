@@ -1,8 +1,8 @@
 """Decides what a delete does: remove the object now, or only set its deletionTimestamp.
 
-An object stays until its grace period is over and its finalizers are removed. The object store carries out
-the result, and the kind's strategy (its module in `orchestra.objects.strategies`) supplies the kind's own
-rules. Source: Kubernetes' rest.BeforeDelete and the generic registry's Delete
+An object stays until its grace period is over and its finalizers are removed. This module only returns a
+plan, which its caller writes to the store. The kind's strategy (its module in `orchestra.objects.strategies`)
+supplies the kind's own rules. Source: Kubernetes' rest.BeforeDelete and the generic registry's Delete
 (k8s.io/apiserver/pkg/registry).
 """
 

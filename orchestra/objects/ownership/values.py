@@ -3,13 +3,14 @@
 A `Layout` is the merge schema of a value: which parts are atomic, and which fields identify a list's items. A
 `FieldSet` is a tree of paths in the FieldsV1 format. Each of its keys is a *step* of a path, such as
 `f:spec`, and the subtree under a step is a *branch*. A path is itself in the set if its branch is empty or
-has the key SELF, which is FieldsV1's ".". `is_member(branch)` tests that, and `with_self(branch)` makes it
-true. A variable named `member` is unrelated to that: it is a value in a JSON object or list.
+has the key SELF, which is FieldsV1's ".". `is_member(branch)` tests that, and `with_self(branch)` adds SELF
+to a branch that is not empty.
 
 A layout has these attributes:
 - `member(name)` is the layout of an object's field, and `member("")` that of a list's items.
-- `fields` has the layouts of an object's declared fields. `items` is the layout of a list's items or of an
-  object's undeclared fields. It is None for an object that allows only its declared fields.
+- `fields` has the layouts of an object's declared fields.
+- `items` is the layout of a list's items. For an object it is the layout of undeclared fields, or None if
+  undeclared fields are forbidden.
 - `types` are the Python types that the value may have, and `expected` names its type, such as "list".
 - `keys` are the fields that identify a list's item, and `step(item)` is that item's step: `k:` and its keys,
   or `v:` and its value in a list without keys.
@@ -32,7 +33,7 @@ from orchestra.objects.ownership.field_sets import (
 )
 from orchestra.objects.ownership.layouts import Layout
 
-# Stands for a member that an object does not have, which differs from one that is null.
+# Stands for a field or list item that is missing, which differs from one that is null.
 _ABSENT: Final = object()
 
 
@@ -46,17 +47,18 @@ class FieldChanges(NamedTuple):
 
 def schema_errors(layout: Layout, value: Any, path: str = "") -> Iterator[str]:
     """Yields a message, in Kubernetes' wording, for each place where a value does not fit the layout."""
-    # A layout that is its own `items` allows arbitrary JSON.
-    if value is None or layout.items is layout:
+    # The layout for arbitrary JSON is recursive: its `items` is that same layout.
+    allows_anything = layout.items is layout
+    if value is None or allows_anything:
         return
     type_ = dict if isinstance(value, dict) else type(value)
     if type_ not in layout.types:
         got = {dict: "a map", list: "a list", str: "a string", bool: "a boolean"}.get(type_, "a number")
         yield f"{path}: expected {layout.expected}, got {got}"
     elif isinstance(value, dict):
-        for name, member in value.items():
+        for name, child in value.items():
             if isinstance(name, str) and (name in layout.fields or layout.items):
-                yield from schema_errors(layout.member(name), member, f"{path}.{name}")
+                yield from schema_errors(layout.member(name), child, f"{path}.{name}")
             else:
                 yield f"{path}.{name}: field not declared in schema"
     elif isinstance(value, list) and layout.expected == "list":
@@ -90,7 +92,8 @@ def _why_unidentifiable(layout: Layout, item: Any) -> str:
         return "with keys may not have " + ("a null element" if item is None else "non-map elements")
     if any(isinstance(item.get(name), dict | list) for name in layout.keys):
         return "with keys may not have a key that is no scalar"
-    if layout.step(item) != "k:{}":
+    has_key_field = layout.step(item) != "k:{}"
+    if has_key_field:
         return ""
     names = " ".join(map(canonical_json, layout.keys))
     return (
@@ -100,7 +103,10 @@ def _why_unidentifiable(layout: Layout, item: Any) -> str:
 
 
 def _by_step(layout: Layout, items: Any) -> dict[str, list[Any]]:
-    """Groups a list's items by their step. An update, unlike an apply, can store duplicates of one key."""
+    """Groups a list's items by their step.
+
+    A group can have several items, because a write other than server-side apply can store duplicate keys.
+    """
     result: dict[str, list[Any]] = {}
     if isinstance(items, list):
         for item in items:
@@ -118,11 +124,11 @@ def fields_of(layout: Layout, value: Any) -> FieldSet:
                 {} if inner.is_whole(group[0]) or len(group) > 1 else with_self(fields_of(inner, group[0]))
             )
         return result
-    for name, member in (value or {}).items():
+    for name, child in (value or {}).items():
         inner = layout.member(name)
-        is_whole = inner.is_whole(member)
-        below = {} if is_whole else fields_of(inner, member)
-        if is_whole or member is None or member == {} or name not in layout.fields:
+        is_whole = inner.is_whole(child)
+        below = {} if is_whole else fields_of(inner, child)
+        if is_whole or child is None or child == {} or name not in layout.fields:
             result[f"f:{name}"] = with_self(below)
         elif below:
             result[f"f:{name}"] = below
@@ -130,7 +136,7 @@ def fields_of(layout: Layout, value: Any) -> FieldSet:
 
 
 def with_parents(layout: Layout, fields: FieldSet) -> FieldSet:
-    """Adds to the set every declared field that is an ancestor of one of its paths."""
+    """Adds the declared fields that are ancestors of the set's paths, such as `spec` for `spec.replicas`."""
     result: FieldSet = {}
     for step, branch in fields.items():
         name = step[2:] if step[0] == "f" else ""
@@ -218,14 +224,17 @@ def _full_branch(layout: Layout, value: Any) -> FieldSet:
 
 
 def merged(layout: Layout, live: Any, applied: Any) -> Any:
-    """Merges an applied value into the live one. An applied null replaces only an atomic or empty value."""
+    """Merges an applied value into the live one.
+
+    If `applied` is null, a live object or list is kept, unless it is empty or owned as one unit.
+    """
     if not live or layout.is_whole(live) or layout.is_whole(applied):
         return applied
     if isinstance(live, list):
         return _merged_list(layout, live, applied or [])
     result = dict(live)
-    for name, member in (applied or {}).items():
-        result[name] = merged(layout.member(name), live.get(name), member)
+    for name, child in (applied or {}).items():
+        result[name] = merged(layout.member(name), live.get(name), child)
     return result
 
 
@@ -270,16 +279,14 @@ def without(layout: Layout, value: Any, fields: FieldSet) -> Any:
     if layout.is_whole(value) or not value:
         return None
 
-    def prune_member(inner: Layout, member: Any, step: str) -> Any:
+    def prune_child(inner: Layout, child: Any, step: str) -> Any:
         branch = fields.get(step)
         if branch is None:
-            return member
-        return _ABSENT if is_member(branch) else without(inner, member, branch)
+            return child
+        return _ABSENT if is_member(branch) else without(inner, child, branch)
 
     if isinstance(value, list):
-        items = (prune_member(layout.member(""), item, layout.step(item)) for item in value)
+        items = (prune_child(layout.member(""), item, layout.step(item)) for item in value)
         return [item for item in items if item is not _ABSENT and item is not None] or None
-    members = (
-        (name, prune_member(layout.member(name), member, f"f:{name}")) for name, member in value.items()
-    )
-    return {name: member for name, member in members if member is not _ABSENT} or None
+    children = ((name, prune_child(layout.member(name), child, f"f:{name}")) for name, child in value.items())
+    return {name: child for name, child in children if child is not _ABSENT} or None

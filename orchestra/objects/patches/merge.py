@@ -11,8 +11,9 @@ from orchestra.objects.patches.values import check_size, clone, json_equal
 def merge_patch(target: Any, patch: Any, *, prunes_lists: bool = False) -> Any:
     """Returns the target with the patch's fields set, and without the fields that are null in the patch.
 
-    prunes_lists: as in kube-apiserver, the patch `{"a": [{"b": null}]}` sets `a` to `[{}]`. The exception is
-        a target whose `a` is an object: the list then replaces it with the null fields left in.
+    prunes_lists: also drop the null fields of objects inside the patch's lists, as kube-apiserver does. The
+        patch `{"a": [{"b": null}]}` then sets `a` to `[{}]`. Only if the old value of `a` is an object, it
+        sets `a` to `[{"b": null}]`.
     Raises: BadRequest for a patch that is too large or nested too deeply.
     """
     check_size(patch)

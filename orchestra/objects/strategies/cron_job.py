@@ -20,7 +20,7 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads.jobs import is_indexed
 from orchestra.pb import batch, core, meta
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The texts for `explain` and OpenAPI, by protobuf message and field. The key "" describes the message itself.
 DOCS = {
     "CronJob": {
         "": "Creates Jobs on a repeating schedule.",
@@ -56,7 +56,7 @@ _NAME_LENGTH_MAX = 52
 class CronJobStrategy(Strategy[batch.CronJob]):
     """The strategy for CronJobs."""
 
-    # Fills in the warning about a CronJob name that is not a DNS label: "this is used in ...".
+    # Creating a CronJob whose name is not a DNS label causes a warning that the name is used in these places.
     name_is_used_in = "Pod names and hostnames"
     docs = DOCS
     columns = ("NAME", "SCHEDULE", "TIMEZONE", "SUSPEND", "ACTIVE", "LAST SCHEDULE", "AGE")
@@ -87,7 +87,7 @@ class CronJobStrategy(Strategy[batch.CronJob]):
             why = "each job gets a generated selector"
             errors.invalid("spec.jobTemplate.spec.selector", template.spec.selector, why)
         if template.spec.manualSelector:
-            errors.not_supported("spec.jobTemplate.spec.manualSelector", "true", ("false",))
+            errors.not_supported("spec.jobTemplate.spec.manualSelector", value="true", supported=("false",))
 
     def warnings(self, obj: batch.CronJob) -> Iterable[Violation]:
         from orchestra.objects.validation.metadata import validate_annotations, validate_labels
@@ -190,5 +190,5 @@ def _next_schedule_text(spec: batch.CronJobSpec, now_ns: int) -> str:
     return "<never>" if time is None else timestamp_text(meta.Time(seconds=time))
 
 
-# The API server imports a kind's module when it is first needed, and reads this name.
+# The API server imports this module when it first needs CronJobs, and looks up the variable STRATEGY.
 STRATEGY = CronJobStrategy()

@@ -1,10 +1,10 @@
 """Gives each connection of a grpcio server its own keep-alive timeout.
 
 grpcio has one timeout for all connections of a server. But a node agent that stops responding must be
-detected within seconds, while a user's program may pause for minutes. So GrpcioServer configures grpcio to
-ping often and wait long, and this module closes a connection that has been silent for longer than its own
-ping interval plus timeout. grpcio does not expose its sockets, so they are found among the process's file
-descriptors, and the kernel reports when each socket last received data.
+detected within seconds, while a user's client program may be busy or suspended for minutes. So GrpcioServer
+gives grpcio a short ping interval and a long timeout, and this module closes a connection that has been
+silent for longer than its own ping interval plus timeout. grpcio does not expose its sockets, so they are
+found among the process's file descriptors, and the kernel reports when each socket last received data.
 """
 
 import asyncio
@@ -39,7 +39,7 @@ class _Connection:
 
     def _check(self) -> None:
         # `duplicate` wraps a copy of the descriptor, so closing it leaves grpcio's socket open. An OSError
-        # means that grpcio has closed the connection. Its calls are ending then.
+        # means that grpcio has closed the connection, so no further check is needed.
         with contextlib.suppress(OSError), duplicate(self._descriptor) as connected:
             if socket_address_of(connected.getpeername()) != self._peer:
                 # The connection is closed, and its descriptor's number has been reused.
@@ -50,8 +50,8 @@ class _Connection:
             if seconds_left > 0:
                 self._timer = asyncio.get_running_loop().call_later(seconds_left, self._check)
             elif self._keepalive.allows_pauses and acknowledges(connected):
-                # The peer's process answers no pings, but its kernel still acknowledges TCP segments. So the
-                # process is only paused, which these settings tolerate.
+                # The peer answers no pings, but its kernel still acknowledges TCP segments. So its process is
+                # busy or suspended. With `allows_pauses`, such a peer stays connected.
                 self._timer = asyncio.get_running_loop().call_later(_RECHECK_SECONDS, self._check)
             else:
                 connected.shutdown(socket.SHUT_RDWR)

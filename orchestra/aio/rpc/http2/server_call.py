@@ -28,7 +28,7 @@ from orchestra.base.log import get_logger
 
 log = get_logger("rpc")
 
-# The exceptions of a handler that do not end the process, unlike KeyboardInterrupt and SystemExit.
+# The exceptions of a handler that only fail its call. Others, such as SystemExit, are raised again.
 _NON_FATAL_ERRORS: Final = (asyncio.CancelledError, Exception)
 
 
@@ -71,8 +71,8 @@ class ServerCall:
         self.method: Any = method
         # The handler's task. None before it starts, and after the call has ended.
         self.task: asyncio.Task[None] | None = None
-        # A small streamed request that arrives in one frame is kept here, which avoids creating a
-        # MessageBuffer. It precedes all messages in the buffer.
+        # If the method streams its requests and a frame holds exactly one small message, that message is kept
+        # here, which avoids creating a MessageBuffer. It precedes all messages in the buffer.
         self._first_message: bytes | None = None
         self._messages: MessageBuffer | None = None
         # Whether the caller has finished sending.
@@ -81,6 +81,7 @@ class ServerCall:
         self._waiter: asyncio.Future[None] | None = None
         self._writable: asyncio.Future[None] | None = None
         self._has_sent_headers = False
+        # Whether the responses are compressed with gzip.
         self._compresses = False
         # Whether the call has ended: its status was sent, or the caller has gone.
         self._closed = False
@@ -138,12 +139,14 @@ class ServerCall:
             self._wake()
 
     def _new_message_buffer(self) -> MessageBuffer:
+        # The request's grpc-encoding header says whether the caller may compress its messages.
+        requests_may_be_compressed = self.request_headers.is_compressible
         return MessageBuffer(
             self.connection.sender,
             self.stream,
             self.server.request_bytes_max,
             single=not self.method.streams_requests,
-            compressible=self.request_headers.is_compressible,
+            compressible=requests_may_be_compressed,
         )
 
     def _run(self, message: bytes) -> None:
@@ -154,8 +157,8 @@ class ServerCall:
     def expire_if_incomplete(self) -> None:
         """Fails the call if its single request is still incomplete.
 
-        The connection checks its streams periodically, and calls this for each that was already open at the
-        previous check.
+        The connection has a periodic timer, and calls this for each call that has been open for at least one
+        whole period.
         """
         if self.task is None:
             self.fail(Code.DEADLINE_EXCEEDED, "the request did not end in time")
@@ -175,7 +178,7 @@ class ServerCall:
     def fail(self, code: Code, details: str) -> None:
         """Ends the call with an error, and cancels its handler."""
         task = self.task
-        self._finish(code, details, ())
+        self._finish(code, details, trailing=())
         if task is not None:
             task.cancel()
 
@@ -184,8 +187,8 @@ class ServerCall:
 
     def _close(self) -> None:
         self._closed = True
-        # Break the reference cycles through the stream and the task, so that the call's memory is freed at
-        # once.
+        # `stream.owner` and the task both refer to this call. Break these reference cycles, so that the
+        # call's memory is freed at once.
         self.stream.owner = self.task = None
         if self._deadline is not None:
             self._deadline.cancel()
@@ -208,7 +211,7 @@ class ServerCall:
             response = await method.handler(parsed(message, method.decode), self)
             if type(response) is not bytes:
                 response = method.encode(response)
-        except BaseException as error:  # noqa: BLE001 - the outermost frame of a call answers everything
+        except BaseException as error:  # noqa: BLE001 - the caller must get a status for any exception
             self._failed(error)
             return
         stream = self.stream
@@ -216,7 +219,7 @@ class ServerCall:
             return
         size = len(response)
         if size > self.server.response_bytes_max:
-            self._finish(*self._too_large(size), ())
+            self._finish(*self._too_large(size), trailing=())
             return
         # `framed` adds gRPC's prefix of PREFIX_BYTES: a flag for compression, and the length.
         data = framed(response, self._compresses)
@@ -246,7 +249,7 @@ class ServerCall:
             response = await method.handler(request, self)
             if not method.streams_responses:
                 await self.write(response)
-        except BaseException as error:  # noqa: BLE001 - the outermost frame of a call answers everything
+        except BaseException as error:  # noqa: BLE001 - the caller must get a status for any exception
             self._failed(error)
             return
         self._finish(Code.OK, "", self._trailing)
@@ -259,14 +262,14 @@ class ServerCall:
             code, details = self._status or (Code.UNKNOWN, "")
             self._finish(code, details, self._trailing)
         elif isinstance(error, BadMessage):
-            self._finish(error.code, error.reason, ())
+            self._finish(error.code, error.reason, trailing=())
         elif isinstance(error, asyncio.CancelledError):
-            self._finish(Code.CANCELLED, "the server has cancelled the call", ())
+            self._finish(Code.CANCELLED, "the server has cancelled the call", trailing=())
         elif isinstance(error, Exception):
             log.error("internal error in a call", error, method=self.request_headers.path)
-            self._finish(Code.UNKNOWN, "the server failed: see its log", ())
+            self._finish(Code.UNKNOWN, "the server failed: see its log", trailing=())
         else:
-            self._finish(Code.UNAVAILABLE, "the server is stopping", ())
+            self._finish(Code.UNAVAILABLE, "the server is stopping", trailing=())
             raise error
 
     def _finish(self, code: Code, details: str, trailing: Metadata) -> None:
@@ -284,7 +287,7 @@ class ServerCall:
         connection = self.connection
         stream = self.stream
         if not stream.remote_ended:
-            # The caller need not send the rest. Source: RFC 9113 §8.1.
+            # The caller is still sending its request. Tell it to stop. Source: RFC 9113 §8.1.
             connection.sender.reset_when_sent(stream, ErrorCode.NO_ERROR)
         connection.flush_soon()
         self._close()
@@ -321,7 +324,7 @@ class ServerCall:
     async def send_initial_metadata(self, metadata: Metadata) -> None:
         if not self._has_sent_headers and not self._closed:
             self._has_sent_headers = True
-            # With the entry COMPRESSED, the handler asks for its responses to be compressed.
+            # COMPRESSED is a (key, value) pair that a handler adds to ask for gzip-compressed responses.
             if COMPRESSED in metadata:
                 self._compresses = self.request_headers.accepts_gzip
                 if not self._compresses:
@@ -358,7 +361,7 @@ class ServerCall:
         except BadMessage as bad:
             self.fail(bad.code, bad.reason)
             raise CallError(bad.code, bad.reason) from None
-        # Taking a message may have queued a WINDOW_UPDATE frame.
+        # Taking a message may have added a WINDOW_UPDATE frame to `output`, the sender's unsent frames.
         if self.connection.sender.output:
             self.connection.flush_soon()
         return message

@@ -1,11 +1,9 @@
 """The HorizontalPodAutoscaler controller: gathers the inputs of a scaling decision, and applies the decision.
 
-An autoscaler's *target* is the workload that it scales, and a Key is an autoscaler's (namespace, name). CPU
-and memory usage comes from the nodes' agents (Orchestra's kubelets), through `context.loads`. All other
-metrics come from metrics adapters, the aggregated API servers of custom and external metrics.
-
-The pure function `plans.decision.plan` computes the new replicas and status. `loader.py` creates this
-controller when the cluster gets its first autoscaler.
+An autoscaler's *target* is the workload that it scales, and a Key is an autoscaler's (namespace, name). The
+node agents (Orchestra's kubelets) measure the pods' CPU and memory usage, and `context.loads` keeps their
+latest measurements. All other metrics come from metrics adapters, the aggregated API servers of custom and
+external metrics. The pure function `decision.plan` computes the new replicas and status.
 """
 
 import asyncio
@@ -58,8 +56,8 @@ from orchestra.store.informer import latest
 
 # The name of the index of autoscalers by "namespace/kind/name" of their target.
 _BY_TARGET: Final = "target"
-# A decision reads every pod of the target. So it is followed by a pause in that autoscaler's reconciles, of
-# this time multiplied by the number of pods, and at most a second.
+# A decision reads every pod of the target, which is costly for a large one. So the autoscaler's next
+# reconcile waits at least this long for each pod, up to one second in total.
 _COOLDOWN_NS_PER_POD: Final = 1_000_000
 
 
@@ -93,24 +91,24 @@ class AutoscalersReconciler:
         # Makes the writes and remembers them, so that a reconcile can wait until the informer shows them.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._states: dict[Key, _AutoscalerState] = {}
-        # Reads and writes the targets' scales. `apis` gives access to the kinds of aggregated API servers.
+        # Reads and writes the targets' scale subresources. `apis` is for targets in aggregated API servers.
         self._targets = ScaleTargets(context.objects, apis)
         self._adapters = AdapterPoller(context, self._targets, self.queue.add)
         self._autoscalers = context.informers.of(HORIZONTAL_POD_AUTOSCALER)
         self._autoscalers.add_index(_BY_TARGET, _target_of)
         self._autoscalers.subscribe(self._autoscaler_changed)
         pods = context.informers.of(POD)
-        # Keeps each autoscaler's pod selector in `context.selections`, an index that several controllers
-        # share. When a pod changes, it calls the handler with the key of each autoscaler that selects it.
+        # Holds each autoscaler's pod selector. When a pod changes, it calls `_pod_changed` for each
+        # autoscaler that selects the pod. `context.selections` is an index of pods that controllers share.
         self._selectors = ControllerSelectors(context.selections, self._pod_changed)
         # The informers, by kind, of all kinds that may be targets.
         self._caches = context.informers.subscribe_all(
             lambda kind: kind.scalable or not kind.is_built_in, self._target_changed
         )
-        # The handler gets an autoscaler's key when one of its pods is first measured, or its usage spikes.
+        # Queue an autoscaler when one of its pods is first measured, or when a pod's usage spikes.
         context.loads.subscribe(lambda key: self.queue.add(cast("Key", key)))
-        # The adapters' `services` is the informer of APIServices.
-        self.informers = (self._autoscalers, pods, self._adapters.services)
+        api_services_informer = self._adapters.services
+        self.informers = (self._autoscalers, pods, api_services_informer)
 
     async def run(self) -> None:
         """Runs the workers and the polling of adapters until cancelled."""
@@ -156,10 +154,9 @@ class AutoscalersReconciler:
             spec.scaleTargetRef,
         ):
             state = self._states[key] = _AutoscalerState(spec, autoscaler.metadata.uid)
-            # Discard the metric values fetched from adapters so far. To use such a value, `decision.plan`
-            # needs the number of pods that were ready when it was fetched, which the new, empty history
-            # lacks.
-            self._adapters.follow(key, {})
+            # Discard the values fetched from adapters so far. Using one requires the number of pods that were
+            # ready when it was fetched. That number is kept in the history, which has just been reset.
+            self._adapters.follow(key, queries={})
         try:
             scale = await self._targets.scale(autoscaler)
         except ApiError as error:
@@ -170,9 +167,7 @@ class AutoscalersReconciler:
             report = AutoscalerReport(autoscaler, self._context.clock.wall_ns())
             report.scale_unreadable(str(error))
             await self._publish(autoscaler, state, report)
-            # The result has the time until the next reconcile, and optionally a cooldown, during which even
-            # changes cause no reconcile.
-            return ReconcileResult(SYNC_SECONDS * NS_PER_SECOND)
+            return ReconcileResult(requeue_after_ns=SYNC_SECONDS * NS_PER_SECOND)
         observed = self._observe(autoscaler, scale)
         plan = decision.plan(observed, state.history)
         state.history = plan.history
@@ -180,7 +175,7 @@ class AutoscalersReconciler:
             await self._rescale(observed, state, plan)
         await self._publish(autoscaler, state, plan.report)
         cooldown_ns = min(len(observed.pods) * _COOLDOWN_NS_PER_POD, NS_PER_SECOND)
-        return ReconcileResult(plan.requeue_seconds * NS_PER_SECOND, cooldown_ns)
+        return ReconcileResult(requeue_after_ns=plan.requeue_seconds * NS_PER_SECOND, cooldown_ns=cooldown_ns)
 
     def _is_store_outage(self, error: ApiError, spec: v2.HorizontalPodAutoscalerSpec) -> bool:
         """Whether an error means that the cluster's store is unavailable, rather than the target."""
@@ -205,13 +200,15 @@ class AutoscalersReconciler:
                 pod_selector = parsed
         self._selectors.set(key, pod_selector)
         pods = sorted(filter(is_active, self._selectors.pods(key)), key=lambda pod: pod.metadata.name)
-        self._context.loads.follow(key, pods if any(map(is_from_agents, metrics)) else ())
+        pods_to_measure = pods if any(map(is_from_agents, metrics)) else ()
+        self._context.loads.follow(key, pods_to_measure)
         queries = {
             index: MetricQuery(key[0], metric.SerializeToString(deterministic=True), selector)
             for index, metric in enumerate(metrics)
             if not is_from_agents(metric) and not pod_selector.nothing
         }
-        return pods, self._adapters.follow(key, queries)
+        latest_readings = self._adapters.follow(key, queries)
+        return pods, latest_readings
 
     def _observe(
         self, autoscaler: v2.HorizontalPodAutoscaler, scale: autoscaling.Scale
@@ -232,11 +229,11 @@ class AutoscalersReconciler:
                 # start of that window in monotonic time.
                 began_ns = now_ns - max(0, wall_ns - load.at_ns) - load.window_ns
                 loads[uid] = PodUsage(began_ns, load.window_ns, load.containers)
-        # The other autoscalers that select some of the same pods.
-        overlapping_names = {name for _, name in self._selectors.overlapping_keys(key, is_active)}
+        # The other autoscalers that select some of the same active pods.
+        overlapping_names = {name for _, name in self._selectors.overlapping_keys(key, is_relevant=is_active)}
         kind = context.objects.kinds.in_group(group_of(target), target.kind)
         cached = self._caches[kind].get(key[0], target.name) if kind and kind in self._caches else None
-        # A workload has the annotation ASLEEP while it is scaled to zero because its Services are unused.
+        # Orchestra can scale a workload to zero while its Services get no traffic, and annotates it ASLEEP.
         is_asleep = cached is not None and ASLEEP in cached.metadata.annotations
         return AutoscalerObserved(
             autoscaler, scale, now_ns, wall_ns, pods, loads, readings, sorted(overlapping_names), is_asleep
@@ -267,8 +264,8 @@ class AutoscalersReconciler:
     ) -> None:
         """Records new warnings, and writes the status if it has changed.
 
-        If `is_worth_writing` finds that only the metrics' values differ, and only by the noise of
-        measurements, the status is not written, unless the spec was edited since the last reconcile.
+        A status whose only change is a small fluctuation of the metrics' values is not "worth writing". It is
+        written only if the spec was edited since the last reconcile.
         """
         for warning in report.warnings:
             if without_numbers(warning) not in state.warned:

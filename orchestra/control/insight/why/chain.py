@@ -48,7 +48,7 @@ from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.informer import BY_CONTROLLER, Informers
 from orchestra.store.objects import ObjectStore
 
-# At most this many pods with different problems are explained, and this many claims of a pod.
+# The most groups of unhealthy pods to explain for a workload, and the most PersistentVolumeClaims for a pod.
 _FAULTS_MAX: Final = 3
 # At most this many warnings are shown for each object.
 _EVENTS_MAX: Final = 3
@@ -88,7 +88,7 @@ class CauseChain:
             kinds.PERSISTENT_VOLUME_CLAIM: self._explain_claim,
         }
         if (explainer := explainers.get(kind_of(obj))) is not None:
-            await explainer(obj, 0)
+            await explainer(obj, 0)  # The depth of the tree's root is 0.
         return pb.Explanation(steps=self._steps)
 
     async def _find_if_visible(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
@@ -108,7 +108,7 @@ class CauseChain:
     async def _events(self, obj: ApiObject) -> list[pb.Mark]:
         """Returns an object's warnings and its NearestNode Events, the newest first.
 
-        With such an Event, the scheduler names the node that comes closest to fitting an unschedulable pod.
+        NearestNode is Orchestra's own Event. It names the node that comes closest to fitting a pending pod.
         """
         namespace = obj.metadata.namespace or "default"
         if not await self._permissions.may_list(kinds.EVENT, namespace):
@@ -126,7 +126,7 @@ class CauseChain:
         step = pb.Step(depth=depth, ref=ObjectName.of(obj).ref, state=state, text=text.strip())
         self._steps.append(step)
         if state in _UNHEALTHY:
-            # The step for a container is more informative than the pod's BackOff events.
+            # Skip a pod's BackOff Events, because the failing container gets its own, more detailed step.
             events = (
                 mark
                 for mark in await self._events(obj)
@@ -138,7 +138,8 @@ class CauseChain:
     async def _evaluate_pods(self, pods: Iterable[core.Pod]) -> PodsWithHealth:
         evaluated = []
         for pod in pods:
-            # Yield now and then, so that a workload with many pods does not block the event loop.
+            # Let other tasks run now and then, so that many pods do not block the event loop. `for_response`
+            # charges the time to the budget that each event loop iteration has for building API responses.
             await yield_if_due(for_response=True)
             evaluated.append((pod, health.of_pod(pod, self._now_ns)))
         return evaluated
@@ -159,7 +160,8 @@ class CauseChain:
         if not isinstance(obj, (batch.Job, batch.CronJob)) and not any(pods.values()):
             # The caller may lack the permission to list pods, so the workload's status is used instead.
             counts[pb.WELL] = progress_of(obj).available
-        object_health = health.of_workload(obj, counts, direct_owners if kind is kinds.CRON_JOB else ())
+        child_jobs = direct_owners if kind is kinds.CRON_JOB else ()
+        object_health = health.of_workload(obj, counts, child_jobs)
         step = await self._add_step(
             obj, depth, object_health.state, _workload_text(obj, object_health, counts[pb.WELL])
         )
@@ -173,14 +175,10 @@ class CauseChain:
             if isinstance(obj, apps.Deployment)
             else health.last_finished_job(direct_owners)
         )
+        has_outdated_pods = kind is kinds.DEPLOYMENT and health.updated_pods(obj) is not None
         if isinstance(obj, apps.Deployment) and obj.spec.paused:
             step.advice.add(text="Resume it.", commands=[command("rollout resume", ObjectName.of(obj))])
-        elif (
-            object_health.state == pb.BAD
-            and kind is kinds.DEPLOYMENT
-            # This is None unless some pods have an older template.
-            and health.updated_pods(obj) is not None
-        ):
+        elif object_health.state == pb.BAD and has_outdated_pods:
             text = "If the new revision is at fault, go back to the one before."
             step.advice.add(text=text, commands=[command("rollout undo", ObjectName.of(obj))])
         for each in sorted(direct_owners, key=lambda each: each is not newest):
@@ -211,15 +209,15 @@ class CauseChain:
         events = await self._events(pod)
         if not pod.spec.nodeName:
             await self._explain_unscheduled(pod, step, events)
-        # The pod is marked if the control plane has set it to not ready because its node stopped responding.
+        # "Marked" means that the pod's Ready condition was set to false because its node stopped responding.
         elif is_marked_node_lost(pod) or step.state == pb.LEAVING:
             node = await self._find_if_visible(kinds.NODE, "", pod.spec.nodeName)
             if node is not None and health.of_node(node).state == pb.BAD:
                 await self._explain_node(node, depth + 1)
         else:
-            # The application is the top-level workload to which the pod belongs.
-            application = application_of_pod(pod, self._find)
-            for each in container_steps(pod, application, events):
+            # The pod's top-level workload, such as its Deployment, which the advice may suggest changing.
+            workload = application_of_pod(pod, self._find)
+            for each in container_steps(pod, workload, events):
                 each.depth = depth + 1
                 self._steps.append(each)
         await self._explain_claims(pod, depth + 1)
@@ -230,7 +228,7 @@ class CauseChain:
             return
         if (advice := await self._advise(pod)) is None:
             nearest = next((each.text for each in events if each.reason == NEAREST_NODE_EVENT_REASON), "")
-            # The Event ends with a reference to `orchestra why`, which the advice below replaces.
+            # Cut off the Event's ending, " See: orchestra why ...". The advice below gives that command.
             why = nearest.partition(" See: ")[0] or message or "it has scheduling gates"
             advice = pb.Step(text=sentence(f"no node takes it: {why}"))
             advice.advice.add(text="See it node by node.", commands=[command("why", ObjectName.of(pod))])
@@ -277,6 +275,7 @@ class CauseChain:
         text = f"It is not ready. {sentence(ready)}" if status == "Not ready" else "It is ready."
         step = await self._add_step(node, depth, state, text)
         _add_findings(step, node_findings([node]))
+        # A ready node with findings is shown as BUSY, so that it does not appear fully healthy.
         if state == pb.WELL and step.advice:
             step.state = pb.BUSY
 

@@ -23,9 +23,9 @@ class _SpawnOptions(TypedDict):
     creationflags: int
 
 
-# In a process session of its own, ssh has no terminal, so it cannot prompt the user, even for a jump host.
-# Ctrl-C does not reach ssh either, so `orchestra fleet` can then use its connections to clean up on the
-# hosts. On Windows, CREATE_NO_WINDOW has the same effect.
+# `start_new_session` detaches ssh from the terminal. So neither ssh nor a second ssh that it starts for a
+# jump host can prompt for a password. Ctrl-C does not reach ssh either, so after a Ctrl-C `orchestra fleet`
+# can still use its connections to clean up on the hosts. On Windows, CREATE_NO_WINDOW has the same effect.
 _DETACHED: _SpawnOptions = {
     "start_new_session": True,
     "creationflags": getattr(subprocess, "CREATE_NO_WINDOW", 0),
@@ -60,7 +60,8 @@ class OutputBuffer:
 class SshProcess(asyncio.SubprocessProtocol):
     """A running ssh command with its input and output.
 
-    Unlike asyncio's Process, it can be closed while a ControlMaster process still holds its pipes open.
+    An ssh command that uses a shared connection passes its pipes to the ControlMaster process, which may keep
+    them open after the command has exited. Unlike asyncio's Process, this class can be closed even then.
     """
 
     _transport: asyncio.SubprocessTransport

@@ -1,8 +1,9 @@
 """The watch cache: serves all API watches of a kind from one watch of the key-value store.
 
 A "change" is a write to one key, as the store reports it (its class is `Event`). An "event" (`ObjectEvent`)
-is what a watcher sees of a change. The "weight" of either is about its size in bytes. The store sends changes
-in a `WatchBatch`, and a watcher gets events in an `ObjectBatch` of up to about BATCH_BYTES.
+is what a watcher sees of a change. The "weight" of either is an estimate of its size in bytes. The store
+sends changes in a `WatchBatch`. A watcher gets events in an `ObjectBatch`, which is filled until its weight
+reaches BATCH_BYTES.
 
 A `KindFeed` reads the changes of one kind. Its watchers with equal filters form a group. A group's events are
 a singly linked list, and each watcher (an `ObjectWatch`) has a `Cursor` into that list. So each event is
@@ -49,13 +50,14 @@ MAX_LAG_BYTES: Final = 4 << 20
 RECENT_BYTES: Final = 256 * 1024
 # A feed outlives its last watcher by this long, in case the client reconnects.
 LINGER_SECONDS: Final = 60.0
-# All watchers get a bookmark after this many revisions, but at most once in this many seconds.
+# All watchers get a bookmark once both this many revisions and this many seconds have passed since the last.
 BOOKMARK_EVENTS: Final = 500
 BOOKMARK_SECONDS: Final = 5.0
-# Limits on the work in one event loop iteration: the number of filters that are evaluated, and the weight of
-# the events for which watchers are woken. Waking a watcher counts as _WAKE_BYTES in addition to its events.
+# A feed yields to the event loop after it has evaluated this many filters.
 _ITERATION_FILTERS: Final = 1000
+# It also yields after it has woken watchers for events of this total weight.
 _ITERATION_BYTES: Final = 1 << 20
+# The fixed cost of waking one watcher, which is added to that total.
 _WAKE_BYTES: Final = 16 * 1024
 
 
@@ -130,7 +132,7 @@ class Cursor:
         return self._link.weight
 
     def is_before(self, total_weight: int) -> bool:
-        """Returns whether it has unread events from before the feed had read this total weight."""
+        """Whether its first unread link was filled while the feed's `_total_weight` was below this value."""
         return self._link.next is not None and self._link.total_weight < total_weight
 
     def take(self) -> ObjectBatch | None:
@@ -165,7 +167,7 @@ class Cursor:
         return True
 
     def request_progress(self) -> None:
-        """Requests a batch soon, a bookmark if there are no events."""
+        """Asks for a batch to arrive soon. If there are no events, that batch is a bookmark."""
         if not self.dropped:
             self._feed.request_progress(self)
 
@@ -186,7 +188,7 @@ class KindFeed:
         self.kind = kind
         self.revision = cache.store.revision
         self._cache = cache
-        # The groups by their filters. Its `candidates` are the groups that a change may concern.
+        # The groups by their filters. `candidates(change)` returns those whose filter may match a change.
         self._groups: WatcherIndex[_WatcherGroup] = WatcherIndex(kind, cache.events.decoder)
         # Every change of the kind after `_recent_since` is in `_recent`.
         self._recent: deque[Event] = deque()
@@ -199,7 +201,8 @@ class KindFeed:
         self._bookmarked_at = -math.inf
         # An ordered set of the cursors that have requested a bookmark.
         self._bookmark_requesters: dict[Cursor, None] = {}
-        self._source = cache.store.watch(*Filter(kind).keys(), start_revision=self.revision + 1, prev_kv=True)
+        key_range = Filter(kind).keys()
+        self._source = cache.store.watch(*key_range, start_revision=self.revision + 1, prev_kv=True)
         self._loop = asyncio.get_running_loop()
         self._linger_timer = self._loop.call_later(LINGER_SECONDS, self._stop)
         # The task serves all watchers, so it must not inherit the context variables of the first request.
@@ -242,7 +245,7 @@ class KindFeed:
                 self._linger_timer = self._loop.call_later(LINGER_SECONDS, self._stop)
 
     def request_progress(self, cursor: Cursor) -> None:
-        """Asks the store to send a batch soon, even an empty one. The cursor then gets a bookmark."""
+        """Gives the cursor a bookmark after the store's next batch, and asks the store to send one soon."""
         self._bookmark_requesters[cursor] = None
         self._source.request_progress()
 
@@ -259,7 +262,7 @@ class KindFeed:
                     await self._distribute(batch)
                     await self._bookmark(requesters)
         except ApiError as error:
-            # Each watcher now reads the store itself, and gets the error there if it still applies.
+            # The watchers then read from the store directly, and get the error themselves if it persists.
             log.debug("a feed has ended", kind=self.kind.plural, why=error)
         finally:
             self._stop()
@@ -339,10 +342,7 @@ class KindFeed:
 
 
 async def _wake(cursors: Iterable[Cursor]) -> None:
-    """Wakes the cursors' watchers, a limited number in each event loop iteration.
-
-    Changes that arrive in the meantime reach the watchers afterwards, in one batch.
-    """
+    """Wakes the cursors' watchers, a limited number in each event loop iteration."""
     weight = 0
     for cursor in cursors:
         if weight >= _ITERATION_BYTES:

@@ -1,10 +1,12 @@
 """Mounts /dev, /sys and the pod's files in /etc for a container that runs an image, as containerd does.
 
-`rootfs.py` calls this between fork and exec. To "stage" a mount is to make it in a scratch directory,
-possibly before the container is known, and to move it into the container's root later. To "mask" a path is to
-hide it under an empty mount. `NodeRootfs` and `PodRootfs` have the mounts that are prepared for the node and
-the pod. `config` describes the container's process, and `security` is the part of it with the user and the
-privileges. `pod.path` is the directory on the node with the files that the containers of the pod share.
+`rootfs.py` calls this between fork and exec. Containers without an image, which Orchestra also supports, are
+set up elsewhere. To "stage" a mount is to make it in a scratch directory, and to move or bind it into the
+container's root later. To "mask" a path is to hide it under an empty mount.
+
+`NodeRootfs` and `PodRootfs` have the mounts that are prepared for the node and the pod. `pod.path` is the
+directory on the node with the files that the pod's containers share. `config` describes the container's
+process, and `security` is the part of it with the user and the privileges.
 
 Source: containerd's default mounts and those of its CRI plugin; the OCI runtime specification, "Default
 Devices".
@@ -39,7 +41,7 @@ if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.config import ProcessConfig
     from orchestra_agent.runtime.spawner.protocol import SecuritySettings
 
-# Below NodeRootfs.directory: the container's /dev, and an empty directory that covers masked ones.
+# Below NodeRootfs.directory: the container's /dev, and an empty directory to mount over masked directories.
 _DEV = "stage/image/dev"
 _EMPTY = "stage/image/empty"
 _TTY_GROUP = 5
@@ -60,11 +62,10 @@ def stage(node: NodeRootfs, first_id: int = 0) -> None:
     try:
         devices.make_devices(dev)
     except PermissionError:
-        # Creating devices is not allowed in a user namespace. Instead, this bind-mounts the node's standard
-        # devices into the `dev` below the directory that it is given.
-        devices.bind_devices(os.path.dirname(dev))
+        # Creating devices is not allowed in a user namespace. Bind-mount the node's standard devices instead.
+        devices.bind_devices(root=os.path.dirname(dev))
     # The new /dev has a symlink `core` to /proc/kcore, which would dangle on a kernel without that file.
-    # `node.masked` lists the sensitive paths that exist on this node.
+    # `node.masked` has the paths to mask in every container. It includes /proc/kcore only if that exists.
     if "/proc/kcore" not in node.masked:
         os.unlink(f"{dev}/core")
     try:
@@ -97,7 +98,7 @@ def mount_all(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> list[M
     deferred = _mount_etc_files(node, pod, volumes, security["read_only"])
     if "/dev" in volumes and "/dev/shm" not in volumes:
         # A volume at /dev will cover the /dev/shm that was just mounted, so mount it again with the volumes.
-        # `volume` names the directory on the node that the mount's source must not lead out of.
+        # MountSpec's `volume` is the directory that the source must be in. Here that is the source itself.
         deferred.append(MountSpec(shm, "/dev/shm", read_only=False, volume=shm))
     return deferred
 
@@ -122,8 +123,8 @@ def _mount_dev(node: NodeRootfs, pod: PodRootfs, security: SecuritySettings) -> 
 def _mount_sys(node: NodeRootfs, security: SecuritySettings) -> None:
     root = node.mount_point
     try:
-        # This mount omits MS_RDONLY, because the first sysfs mount in a network namespace would make it
-        # read-only for privileged containers too.
+        # This mount omits MS_RDONLY. All sysfs mounts in a network namespace share one superblock, so a
+        # read-only first mount would make /sys read-only for the pod's privileged containers too.
         mount("sysfs", f"{root}/sys", "sysfs", MS_NOSUID_NODEV_NOEXEC)
     except PermissionError:
         # `confined` is set if the pod's Kubernetes namespace enforces the Pod Security level baseline or
@@ -136,8 +137,7 @@ def _mount_sys(node: NodeRootfs, security: SecuritySettings) -> None:
         return
     if not security["privileged"]:
         mount("", f"{root}/sys", "", MS_BIND | MS_REMOUNT | MS_RDONLY | MS_NOSUID_NODEV_NOEXEC)
-    # `unmasked` is procMount: Unmasked. `masked` has the paths that are masked for all containers, and
-    # `masked_in_images` has more paths in /sys for those that run an image.
+    # `unmasked` is procMount: Unmasked. `masked_in_images` has the CPUs' thermal_throttle directories.
     if not security["unmasked"]:
         for path in (*node.masked, *node.masked_in_images):
             if path.startswith("/sys/") and os.access(root + path, os.F_OK):
@@ -153,15 +153,14 @@ def _mount_etc_files(
     """
     root = node.mount_point
     deferred = []
-    is_plain = "/etc" not in volumes and _has_type(stat.S_IFDIR, f"{root}/etc")
-    # These are the pod's files for containers that run an image. `path` is in the container, and `source` is
-    # on the node. ETC_FILES are hosts, hostname and resolv.conf.
+    etc_is_plain_directory = "/etc" not in volumes and _has_type(stat.S_IFDIR, f"{root}/etc")
+    # `files_of_images` maps each shared file's path in the container to its path on the node.
     for path, source in pod.files_of_images().items():
         if path in volumes:
             continue
-        # The kubelet mounts the hosts file itself, and always for writing.
+        # As in Kubernetes, /etc/hosts is writable even with readOnlyRootFilesystem.
         read_only = read_only_root and path != "/etc/hosts"
-        if is_plain and path in ETC_FILES and _has_type(stat.S_IFREG, root + path):
+        if etc_is_plain_directory and path in ETC_FILES and _has_type(stat.S_IFREG, root + path):
             mount(source, root + path, "", MS_BIND)
             if read_only:
                 mount("", root + path, "", MS_BIND | MS_REMOUNT | MS_RDONLY | MS_NOSUID_NODEV_NOEXEC)
