@@ -1,10 +1,11 @@
 """The context that every command of the command line receives: flags, arguments, API client and output.
 
-`main.py` creates one Session for each command line. A command that makes only a few quick requests (a "short
-read") first runs without an event loop, on a blocking socket, because importing asyncio takes longer than the
-requests. If a request fails, needs a second page or returns a warning, or the command calls
-`require_event_loop`, the command is run again on asyncio with the same Session. A "master" is a control plane
-server.
+`main.py` creates one Session for each command line. A "master" is a control plane server.
+
+Importing asyncio takes longer than a few API requests. So a quick command such as `get` is first tried on a
+blocking socket, without an event loop. That attempt is called a "short read". If a request fails, needs a
+second page or returns a warning, or the command calls `require_event_loop`, the attempt is abandoned, and the
+command runs again from the start, on asyncio and with the same Session.
 """
 
 import sys
@@ -63,7 +64,8 @@ class Session:
         self.options: Any = parsed.options
         # The positional arguments after the command's name.
         self.arguments = parsed.arguments
-        # The arguments after `--`, if the command takes a command to run and there is a `--`.
+        # The arguments after `--`, as in `exec POD -- ls -l`. None if there is no `--`, or if the verb treats
+        # them as positional arguments.
         self.trailing_arguments = parsed.trailing_arguments
         # The long names of the flags that appear on the command line.
         self.given_flags = parsed.given_flags
@@ -76,7 +78,7 @@ class Session:
         self.blocking_reader: BlockingReader | None = None
         # The server's warnings that have been printed.
         self._warned: set[str] = set()
-        # The hints that were printed during a short read. A second run on asyncio does not repeat them.
+        # What `hint` has printed during a short read. The second run, on asyncio, does not repeat it.
         self._hinted: set[str] = set()
         self._custom_kinds: list[CustomKind] | None = None
 
@@ -105,7 +107,7 @@ class Session:
             self.warn(f"Warning: {warning}")
 
     async def custom_kinds(self) -> "list[CustomKind]":
-        """Returns the served versions of the custom resources, which are fetched once. Raises: ApiError."""
+        """Returns a CustomKind for each served version of each CRD. It asks only once. Raises: ApiError."""
         if self._custom_kinds is None:
             from orchestra.objects.kinds.served import CustomKind
 
@@ -134,7 +136,10 @@ class Session:
             reader.close()
 
     def require_event_loop(self) -> None:
-        """Aborts a short read, so that the command is run again on asyncio. Call it before printing."""
+        """Aborts a short read, so that the command is run again on asyncio.
+
+        Call it before printing anything, or the second run would repeat the output.
+        """
         if self.blocking_reader is not None:
             from orchestra.aio.rpc.blocking import BlockingCallError
 
@@ -221,7 +226,7 @@ class Session:
     def now_ns(self) -> int:
         """Returns the current time in nanoseconds since the epoch, for computing the ages of objects.
 
-        It follows the master's clock once the master has responded.
+        Once a master has responded, this is the time by the master's clock, which may differ from ours.
         """
         connection = self.blocking_reader or self._client
         return time.time_ns() if connection is None else connection.now_ns()

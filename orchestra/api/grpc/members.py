@@ -82,7 +82,9 @@ class StoreMember(Protocol):
 
     async def promote_member(self, id: int) -> None: ...
 
-    async def move_leader(self, to: int = 0) -> None: ...
+    async def move_leader(self, to: int = 0) -> None:
+        """Transfers the leadership to the member with the ID `to`, or with 0 to a suitable follower."""
+        ...
 
     def snapshot_chunks(self) -> AsyncIterator[bytes]:
         """Yields the content of a backup file, in chunks."""
@@ -99,11 +101,14 @@ class Members:
         conditions: Callable[[], Mapping[int, MemberCondition]] = dict,
         connected: Callable[[], frozenset[int]] | None = None,
     ) -> None:
-        """Uses `member`, which is this master's own member.
+        """Stores the dependencies.
 
-        election: tells which master is the Raft leader.
-        conditions: returns a code (`reason`) and a sentence (`problem`) for each unhealthy member, by ID.
-        connected: returns the IDs of the members to which this member has a connection.
+        member: the Raft member that runs in this process.
+        election: tells the name of the leading master, and lets `move_leader` wait until that changes.
+        conditions: returns what is wrong with each unhealthy member, by ID. A MemberCondition has a short
+            code (`reason`) and a sentence for the user (`problem`). The default returns an empty dictionary.
+        connected: returns the IDs of the members to which this member has a connection. `list_members` marks
+            all other members as `unreached`.
         """
         self._connected = connected
         self._member = member
@@ -212,7 +217,7 @@ class Members:
         """Returns the member with this name or hexadecimal ID. Raises: NotFound."""
         members = self._member.membership()
         for info in members:
-            # A member that was added through etcd's API has an empty name until it starts.
+            # A member that was added through the masters' etcd-compatible API has no name until it starts.
             if name_or_id and name_or_id in (info.name, hex_id(info.id)):
                 return info
         known = ", ".join(sorted(info.name or hex_id(info.id) for info in members))

@@ -9,9 +9,10 @@ authorization and audit. A right is an action for which the caller must be autho
 without credentials; the opposite is a secure cluster, in which `gate.keys.is_secure` is true. The dashboard
 is Orchestra's web UI.
 
-A `RestCall` is a request as its handler sees it. A route holds the handlers of one resource, by verb.
-`call.route` is set when the request's route is found; until then the attribute does not exist.
-`call.resource` describes the requested resource, and its `stored` is the kind of its objects in the store.
+A `RestCall` is a request as its handler sees it. A route holds the handlers of one resource, by verb. The
+attribute `call.route` exists only once a route has been found, hence the `hasattr` checks. `route.resource`
+is None unless the route serves objects from the store. If it does, `call.resource` is the same value, and
+`call.resource.stored` is the kind under which those objects are stored.
 """
 
 import asyncio
@@ -71,7 +72,7 @@ class RestApi:
     """The REST API of one master.
 
     If `gate` is None, every request is allowed. `contact_problem` returns why this master has lost contact
-    with the other masters, or "" if it has not. The default, `str`, always returns "".
+    with the other masters, or "" if it has not. Its default is `str`, because `str()` is "".
     """
 
     def __init__(self, routes: Routes, gate: Gate | None, contact_problem: Callable[[], str] = str) -> None:
@@ -88,7 +89,7 @@ class RestApi:
         # The number of finished requests by (verb, group, version, resource, subresource, HTTP status).
         # Requests without a route share one key for each status, so clients cannot make this grow.
         self._request_counts: Counter[tuple[str, str, str, str, str, int]] = Counter()
-        # Subscribes to kinds being added to the API or removed from it.
+        # Calls `_forget_counts` whenever a kind is added to the API, replaced or removed.
         routes.kinds.follow(self._forget_counts)
 
     async def answer(self, request: HttpRequest) -> HttpResponse | None:
@@ -108,11 +109,12 @@ class RestApi:
             reply = self._error_response(request, call, error)
         finally:
             if call is not None:
+                # Gives the memory of the request's body back to `_body_budget`.
                 call.close()
         if call is not None:
             self._count_request(call, 200 if reply is None else reply.status)
-            # `extra_headers` returns the request's warnings, which the context keeps as gRPC trailing
-            # metadata, and the `flow_headers`, which name the request's FlowSchema and priority level.
+            # The extra headers are the warnings, and the `flow_headers`, which name the request's FlowSchema
+            # and priority level. The context stores warnings the gRPC way, as trailing metadata.
             if reply is not None and (call.flow_headers or context.trailing_metadata()):
                 return reply._replace(headers=(*reply.headers, *call.extra_headers()))
         return reply
@@ -170,15 +172,17 @@ class RestApi:
             else:
                 handler = _not_allowed
             if non_resource is not None and non_resource.is_public:
-                # A public path is served without authentication. It needs no deadline, but a malformed
-                # `timeout` is an error on every path. `public_user` identifies the caller only for flow
-                # control, and treats invalid credentials as anonymous.
+                # A public path is served without authentication or a deadline. The `timeout` parameter is
+                # parsed only to reject a malformed value, as on all other paths.
                 call.query.seconds("timeout")
                 if gate is not None:
-                    _classify(gate, call, await context.public_user(gate), _right_from_url(target))
+                    # The user only selects the FlowSchema. Invalid credentials count as anonymous.
+                    user = await context.public_user(gate)
+                    _classify(gate, call, user, _right_from_url(target))
                 return await handler(call)
-        # An open cluster does not verify credentials that arrive without TLS, so they count as absent here.
-        # Otherwise a web page could send a made-up token to bypass the check that rejects browsers' requests.
+        # In an open cluster, the gate does not verify a token that arrives over plain HTTP. Such a request
+        # is therefore checked as if it had no credentials. Otherwise a web page could send a made-up token to
+        # bypass `_check_unauthenticated`, which rejects requests from browsers.
         if gate is not None and not (
             context.has_credentials and (gate.keys.is_secure or call.request.origin.has_tls)
         ):
@@ -201,8 +205,9 @@ class RestApi:
             is_stream = call.route.is_stream
         elif not is_served_locally and target.plural and "." in target.group:
             # The group may be a custom one, whose CustomResourceDefinition another master has just
-            # established. So wait until this master knows all definitions (`defined`), and look again.
-            await self._routes.defined.catch_up()
+            # established. So wait until this master's cache of definitions is up to date, and look again.
+            definitions = self._routes.defined
+            await definitions.catch_up()
             handler, is_stream = self._find_handler(call)
 
         # `run_guarded` calls this once the gate has let the request pass. It passes the context as a second
@@ -222,7 +227,9 @@ class RestApi:
         if gate is None:
             return await run(call)
         classify = partial(_classify, gate, call)
-        return await context.run_guarded(gate, rights, run, call, is_stream=is_stream, classify=classify)
+        return await context.run_guarded(
+            gate, access_rule=rights, handler=run, argument=call, is_stream=is_stream, classify=classify
+        )
 
     def _find_handler(self, call: RestCall) -> tuple[Handler, bool]:
         """Sets `call.route` for a resource request. Returns its handler, and whether it is a stream."""
@@ -314,7 +321,7 @@ async def _check_unauthenticated(gate: Gate, request: HttpRequest, token: str) -
         error = Unauthorized(_NO_CREDENTIALS)
         gate.log_refusal(f"{request.method} {request.target:.500}", request.peer(), error)
         raise error
-    # `is_open` is about the session here: whether the token is that of a current login to the dashboard.
+    # `is_open(token)` returns whether the token belongs to a current login to the dashboard.
     if is_from_browser(request) and not await BrowserSessions(gate.credential_cache).is_open(token):
         # `token_id` is empty unless the text has the format of Orchestra's tokens.
         if token_id(token):
@@ -337,8 +344,8 @@ def _required_rights(call: RestCall) -> Sequence[Attributes]:
 
 def _classify(gate: Gate, call: RestCall, user: User, right: Attributes) -> FlowClass:
     """Finds a request's FlowSchema and priority level, and records the response headers that name them."""
-    # For a request that needs no right, such as a SelfSubjectAccessReview, the gate passes a placeholder
-    # `right` that has a `path` and no resource. Classify such a request by the resource in its URL instead.
+    # A request such as a SelfSubjectAccessReview needs no authorization. The gate then passes a dummy `right`
+    # with only a `path`. FlowSchemas must still match the request's resource, so take that from the URL.
     flow_class = gate.flows.classify(user, _right_from_url(call.target) if right.path else right)
     call.flow_headers = flow_class.headers
     return flow_class
@@ -368,7 +375,8 @@ def _right_for_stored_objects(call: RestCall) -> Attributes:
         right = object_attributes(
             target.verb, resource.stored, target.namespace, target.name, target.subresource
         )
-    # A view serves a kind in a second group, such as events.k8s.io. RBAC rules apply to the group in the URL.
+    # `is_view` means that the objects are stored under another API group than the one in the URL, as the
+    # Events of events.k8s.io are stored as core Events. RBAC rules apply to the group in the URL.
     return right._replace(group=resource.group) if resource.is_view else right
 
 

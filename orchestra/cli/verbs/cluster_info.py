@@ -48,7 +48,7 @@ def master_lines(members: Sequence[api.ClusterMember]) -> list[str]:
     for member in members:
         title = f"Orchestra master {member.name or member.id}"
         address = member.api_address or "an unknown address"
-        # A member is added to the group first, and counts as `started` once its master has run.
+        # A new master is added to the Raft group before its process is first started.
         if not member.started:
             lines.append(f"{title} has not been started yet")
         # `reason` is a code for the member's problem, and `problem` a sentence about it. The next branch
@@ -71,7 +71,7 @@ def master_lines(members: Sequence[api.ClusterMember]) -> list[str]:
 
 
 async def _list_masters(session: Session) -> Sequence[api.ClusterMember]:
-    """Returns the masters if there are several. Masters that store their data in etcd cannot be listed."""
+    """Returns the masters if there are several. Masters that use an external etcd have no Raft group."""
     try:
         members = (await fetch_members_with_health(session)).members
     except NotSupported:
@@ -80,10 +80,10 @@ async def _list_masters(session: Session) -> Sequence[api.ClusterMember]:
 
 
 async def _network_lines(session: Session) -> list[str]:
-    """Describes the address ranges, which the ServiceCIDR `kubernetes` stores, and the DNS domain.
+    """Describes the cluster's address ranges and its DNS domain.
 
-    It returns no lines if the caller may not read that object, or if the master runs Orchestra 0.3.0, which
-    lacks it.
+    Orchestra stores them in the spec and the annotations of the ServiceCIDR `kubernetes`. There are no lines
+    if the caller may not read that object, or if it does not exist, as in the old release Orchestra 0.3.0.
     """
     try:
         ranges = ranges_of(await session.client.get(SERVICE_CIDR, "", KUBERNETES))
@@ -110,8 +110,9 @@ async def _cluster_info(session: Session) -> int:
     )
     if not members:
         address = status.leader_address or session.settings.server
+        # `status.master` is the name of the master that has answered.
         session.print_line(f"Orchestra master {status.master} is running at {address}")
-    # This is the address at which clients reach whichever master is working, such as a virtual IP.
+    # The masters may share one address for clients, such as a virtual IP that moves to a healthy master.
     if cluster_address := (await client.version()).cluster_address:
         session.print_line(f"The cluster's address is {cluster_address}")
     for service in services.items:

@@ -129,7 +129,7 @@ _RESOURCE_VERBS = {"get", "describe", "delete", "edit", "label", "annotate", "pa
                    "rollout status", "rollout history", "rollout undo", "rollout pause", "rollout resume",
                    "rollout restart",
                    "set env", "set image", "set resources", "set selector", "set serviceaccount"}  # fmt: skip
-# Commands whose argument is the name of a member: a master (control plane server) in the Raft group.
+# Commands whose argument is the name of a master (a control plane server), as a member of the Raft group.
 _MEMBER_COMMANDS = {"member remove", "member promote", "member move-leader"}
 # Commands and flags whose argument is a path.
 _FILE_COMMANDS = {"snapshot save", "snapshot status", "snapshot restore", "snapshot list", "snapshot keys"}
@@ -160,12 +160,11 @@ async def _completions_for(session: Session, words: Sequence[str]) -> list[str]:
     arguments = [word for word in before if not word.startswith("-")]
     if not arguments:
         if current.startswith("-"):
-            # GLOBAL_FLAGS are the flags that every command accepts.
             return _complete_flag_names(GLOBAL_FLAGS, current)
-        # Each verb maps to its module, its heading in the help, and its summary.
+        # The summary is the verb's one-line description in the help.
         return [f"{verb}\t{summary}" for verb, (_, _, summary) in VERBS.items() if verb.startswith(current)]
     try:
-        command, rest = find_command(before)
+        command, words_without_verb = find_command(before)
     except (OrchestraError, ImportError):
         return []
     flags = (*command.flags, *GLOBAL_FLAGS)
@@ -178,11 +177,12 @@ async def _completions_for(session: Session, words: Sequence[str]) -> list[str]:
         return [f"{name}={each}" for each in await _complete_flag_value(session, flag, value)] if flag else []
     if current.startswith("-"):
         return _complete_flag_names(flags, current)
+    # A group of subcommands, such as `rollout`, lists them in `commands`.
     if command.commands:
         subcommands = [sub.name.rsplit(" ", 1)[-1] for sub in command.commands]
         return [word for word in subcommands if word.startswith(current)]
     try:
-        parsed = parse(flags, rest)
+        parsed = parse(flags, words_without_verb)
     except UsageError:
         return []
     if command.name == "completion":
@@ -197,7 +197,8 @@ async def _completions_for(session: Session, words: Sequence[str]) -> list[str]:
 def _takes_value(flag: Flag) -> bool:
     """Whether a flag requires a value.
 
-    A flag of type "level" may stand alone (`-v`), as may one with an `implied_value` (`--dry-run`).
+    The value is optional for the verbosity flag `-v`, whose type is "level", and for a flag that has an
+    `implied_value` to use when it stands alone, such as `--dry-run`.
     """
     return flag.type not in ("bool", "level") and flag.implied_value is None
 
@@ -223,7 +224,7 @@ async def _complete_flag_value(session: Session, flag: Flag, current: str) -> li
     if flag.name in _FILE_FLAGS:
         return [":files"]
     if flag.name == "namespace":
-        return await _complete_object_names(session, NAMESPACE, current, "")
+        return await _complete_object_names(session, NAMESPACE, current, namespace="")
     if flag.name == "context":
         from orchestra.client.contexts import load_config
 
@@ -254,10 +255,10 @@ async def _complete_resources(
         )
     if not words:
         head, comma, last = current.rpartition(",")
-        # A custom kind is offered as PLURAL.GROUP (its `resource`), and a built-in one (in KINDS) as its
-        # plural.
+        built_in = [kind.plural for kind in KINDS]
+        # `resource` is PLURAL.GROUP, such as widgets.example.com. All versions of a kind have the same one.
         custom = dict.fromkeys(kind.resource for kind in await _custom_kinds(session))
-        names = [*(kind.plural for kind in KINDS), *custom]
+        names = [*built_in, *custom]
         return [head + comma + name for name in names if name.startswith(last)]
     kind = await _resolve_kind(session, words[0])
     if kind is None or verb == "explain":
@@ -280,7 +281,8 @@ async def _custom_kinds(session: Session) -> Sequence[Kind]:
 
 async def _resolve_kind(session: Session, word: str) -> Kind | None:
     """Returns the built-in or else the custom kind that `word` names, such as `po` or `widgets`, or None."""
-    return kind_named(word) or served_named(await _custom_kinds(session), word)
+    built_in = kind_named(word)
+    return built_in or served_named(await _custom_kinds(session), word)
 
 
 async def _complete_member_names(session: Session, prefix: str) -> list[str]:
@@ -306,24 +308,24 @@ async def _complete_object_names(session: Session, kind: Kind, prefix: str, name
 
 COMMANDS = (
     Command(
-        "completion",
-        "Print the shell completion code.",
-        "(bash | zsh | fish | powershell)",
-        (),
-        """
+        name="completion",
+        summary="Print the shell completion code.",
+        usage="(bash | zsh | fish | powershell)",
+        flags=(),
+        examples="""
         # In the current shell, or permanently in ~/.bashrc
         source <(orchestra completion bash)
         # In PowerShell, or permanently in its $PROFILE
         orchestra completion powershell | Out-String | Invoke-Expression
         """,
-        _print_script,
+        run=_print_script,
     ),
     Command(
-        "__complete",
-        "Print completions, for the completion scripts.",
-        "-- WORD...",
+        name="__complete",
+        summary="Print completions, for the completion scripts.",
+        usage="-- WORD...",
         run=_print_completions,
-        # The words after `--` arrive in `session.trailing_arguments`.
+        # This puts the words after `--` into `session.trailing_arguments`, and not into `session.arguments`.
         takes_command=True,
     ),
 )

@@ -5,7 +5,7 @@ host. The source is a folder, a Python wheel, a single program, or a finished im
 layout. A "recipe" is the input of a build: the source, the command, the platforms and the base image. An
 ImageTree is an OCI manifest with its blobs, or an index with its images.
 
-`open_registry_access` opens the connections to the registries, and a `workspace` with a temporary folder for
+`open_registry_access` yields a client for the masters' registry, whose `workspace` is a temporary folder for
 the build. A Session has the parsed command line, the API client and the output streams of this command.
 """
 
@@ -45,11 +45,13 @@ async def _push(session: Session) -> int:
     from orchestra.images.building.nodes import warnings_of
     from orchestra.images.building.programs import is_program
 
-    # With --quiet, `session.hint` prints nothing, so this discards the messages.
-    print_line = session.hint if session.options.quiet else session.print_line
+    def print_line(text: str) -> None:
+        if not session.options.quiet:
+            session.print_line(text)
+
     # `is_layout` recognizes a folder in the OCI image layout, and `is_program` a script or a binary.
     is_folder = source.is_dir() and not is_layout(source)
-    async with open_registry_access(session, session.warn) as registries:
+    async with open_registry_access(session, print_progress=session.warn) as registries:
         if is_folder or (source.is_file() and (source.suffix == ".whl" or is_program(source))):
             recipe = await registries.recipe(source, parse_platforms(session.options.platform))
             # `targets` are the kinds of nodes that the image is built for: each is a platform, with versions
@@ -58,14 +60,16 @@ async def _push(session: Session) -> int:
                 recipe, registries.workspace
             )
             nodes = ", ".join(map(str, targets)) or "any node"
-            # An image without a base image runs on top of the node's file system, and uses its programs.
+            # Unlike with Docker, the files of an image without a base image are laid over the node's own file
+            # system. The container then uses the programs that are installed on the node, such as python3.
             base = base_description or session.options.base or "the node's own programs"
             quoted_command = f"`{shlex.join(command)}` " if command else ""
             print_line(f"{name} runs {quoted_command}on {nodes}, with {base}")
         else:
             image = await _read_image_from_archive(registries, source, name)
-            # Warns about each kind of node in the cluster that cannot run the image.
-            warnings = await warnings_of(image, (await registries.cluster()).nodes)
+            # `cluster()` lists the cluster's nodes. The warnings name those that cannot run the image.
+            cluster = await registries.cluster()
+            warnings = await warnings_of(image, cluster.nodes)
         # `send` pushes the image, and returns a phrase that states how much data was sent.
         print_line(f"{name} pushed: {await registries.send(image, name)}")
     pinned_name = name._replace(digest=image.descriptor.digest)
@@ -140,6 +144,7 @@ COMMANDS = (
     orchestra push web.tar web:2
     """,
         run=_push,
+        # The arguments after `--` are the command that the image runs.
         takes_command=True,
     ),
 )

@@ -49,8 +49,8 @@ async def _run(session: Session) -> int:
             env=generated.environment(options.env),
             port=generated.parse_port_number(options.port) if options.port else 0,
         ),
-        generated.parse_key_values(options.labels, "label"),
-        options.restart,
+        labels=generated.parse_key_values(options.labels, what="label"),
+        restart_policy=options.restart,
     )
     new_pod.metadata.annotations.update(generated.annotations(options.annotations))
     attaches = options.attach or options.stdin
@@ -93,7 +93,6 @@ async def _run_attached(session: Session, pod: core.Pod) -> int:
     finally:
         if options.rm:
             await session.client.delete(POD, metadata.namespace, metadata.name, uid=metadata.uid)
-            # A hint goes to standard error, unless --quiet is given.
             session.hint(f'pod "{metadata.name}" deleted from {metadata.namespace} namespace')
     if exit_code is None or pod.spec.restartPolicy != "Never":
         return 0
@@ -110,10 +109,10 @@ async def _run_attached(session: Session, pod: core.Pod) -> int:
 
 COMMANDS = (
     Command(
-        "run",
-        "Run a pod with one container: a program of the node, or an image.",
-        "NAME [--image=IMAGE] [options] -- COMMAND [ARG...]",
-        (
+        name="run",
+        summary="Run a pod with one container: a program of the node, or an image.",
+        usage="NAME [--image=IMAGE] [options] -- COMMAND [ARG...]",
+        flags=(
             Flag("attach", "Print the container's output until it ends (implied by -i).", type="bool"),
             Flag("annotations", "An annotation of the pod (k=v); may be repeated.", type="array"),
             Flag(
@@ -128,7 +127,7 @@ COMMANDS = (
             Flag("labels", "Labels of the pod (k=v,k=v; default: run=NAME).", "l"),
             OUTPUT,
             *OVERRIDE_FLAGS,
-            MANAGED_FIELDS,
+            MANAGED_FIELDS,  # The flag --show-managed-fields.
             Flag(
                 "pod-running-timeout",
                 "How long to wait until the pod runs, before attaching.",
@@ -141,7 +140,8 @@ COMMANDS = (
             Flag("tty", "Give the container a terminal.", "t", type="bool"),
             Flag(
                 "port",
-                "The port that the container serves. It gets the port to listen on as $PORT.",
+                "The containerPort. The node may assign another port number, so the program should listen on "
+                "the port in the environment variable PORT, which Orchestra sets.",
             ),
             Flag(
                 "restart",
@@ -150,7 +150,7 @@ COMMANDS = (
                 choices=("Always", "OnFailure", "Never"),
             ),
         ),
-        """
+        examples="""
         # A pod that sleeps
         orchestra run sleeper -- sleep 3600
         # Print the manifest of a pod with a variable and a port
@@ -162,7 +162,7 @@ COMMANDS = (
         # A shell in a new pod, which is deleted afterwards
         orchestra run -it --rm shell -- bash
         """,
-        _run,
+        run=_run,
         # The arguments after `--` are a command for the container.
         takes_command=True,
     ),

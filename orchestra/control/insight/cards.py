@@ -1,13 +1,13 @@
-"""Builds the "cards" of the dashboard's overview: the summary of one node, application or volume claim.
+"""Builds the "cards" of the dashboard's overview. Each summarizes a node, an application or a PVC ("claim").
 
 An "application" is a top-level workload, or a pod without one. The ClusterIndex has an entry for each node,
 application and claim, with a `PodRow` for each of its pods: the few fields that the overview needs. Each card
 is built from an entry when `overview.py` first needs it, and is shared by all users of the dashboard until
 the entry changes.
 
-The `health` of an entry or a pod is a tuple that begins with its state, and a short status text such as "3 of
-4 ready". An `ObjectName` has an object's kind, namespace and name. Its `key` has the same as one string, and
-its `ref` as a protobuf message.
+The `health` of an entry or a pod has its `state`, and a short `status` text such as "3 of 4 ready". An
+`ObjectName` has an object's kind, namespace and name. Its `key` joins these into one string, and its `ref`
+has them as a protobuf message.
 """
 
 import heapq
@@ -30,12 +30,13 @@ from orchestra.pb import apps, batch, core
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.informer import BY_CONTROLLER, Key
 
-# A card lists at most this many pods, and this many copies of a volume. The copies are its snapshots, and its
-# "replica", which is a copy on another node.
+# A card lists at most this many pods.
 PODS_MAX: Final = 120
+# A card lists at most this many copies of a volume. Unlike Kubernetes, Orchestra itself takes snapshots of a
+# volume, and can keep a "replica" of its data on a second node. Both count as copies.
 _COPIES_MAX: Final = 4
-# If a card has too many pods, it shows those whose state has the lowest rank. The states mean, in this order:
-# needs attention, is making progress, is being deleted, is as desired, has failed, is inactive on purpose.
+# If a card has too many pods, it shows those whose state comes first here. BAD needs attention, BUSY is
+# starting, LEAVING is being deleted, WELL is healthy, FAILED is kept only for its logs, IDLE has completed.
 _URGENCY: Final = {
     state: rank for rank, state in enumerate((pb.BAD, pb.BUSY, pb.LEAVING, pb.WELL, pb.FAILED, pb.IDLE))
 }
@@ -48,9 +49,12 @@ def card_of(index: ClusterIndex, name: ObjectName, entry: IndexEntry, fill: Card
     """Returns the cached card of an entry, or builds it. The entry's health must be known."""
     if entry.card is None:
         assert entry.health is not None
-        state, status, _ = entry.health
         entry.card = pb.Card(
-            key=name.key, ref=name.ref, state=state, status=status, pod_count=len(entry.pods)
+            key=name.key,
+            ref=name.ref,
+            state=entry.health.state,
+            status=entry.health.status,
+            pod_count=len(entry.pods),
         )
         fill(index, name, entry, entry.card)
     return entry.card
@@ -63,8 +67,8 @@ def _pods_to_show(pods: Mapping[Key, PodRow]) -> list[tuple[Key, PodRow]]:
 
 
 def _add_pod(card: pb.Card, name: str, row: PodRow) -> pb.Pod:
-    state, status, _ = row.health
-    return card.pods.add(name=name, state=state, status="" if state == pb.WELL else status)
+    state = row.health.state
+    return card.pods.add(name=name, state=state, status="" if state == pb.WELL else row.health.status)
 
 
 def allocatable_of(node: core.Node) -> pb.Amounts:
@@ -92,7 +96,7 @@ def fill_node(index: ClusterIndex, name: ObjectName, entry: IndexEntry, card: pb
 
 def fill_application(index: ClusterIndex, name: ObjectName, entry: IndexEntry, card: pb.Card) -> None:
     """Adds an application's pods and its addresses."""
-    # `name.workload` is the application's kind if that is a built-in workload, and otherwise None.
+    # `name.workload` is a kind such as Deployment, or None if the application is not a built-in workload.
     obj = index.find(name.workload, name.namespace, name.name) if name.workload else None
     current = "" if obj is None else _current_revision(index, obj)
     for (_, pod), row in _pods_to_show(entry.pods):
@@ -136,7 +140,7 @@ def _current_revision(index: ClusterIndex, obj: ApiObject) -> str:
 
 
 def fill_claim(index: ClusterIndex, name: ObjectName, entry: IndexEntry, card: pb.Card) -> None:
-    """Adds a claim's size, and the node and the newest copies of its volume."""
+    """Adds a claim's size, the node whose disk holds its volume, and the newest copies of that volume."""
     if (claim := index.find(kinds.PERSISTENT_VOLUME_CLAIM, name.namespace, name.name)) is None:
         return
     card.size = storage_size_text(claim.status.capacity or claim.spec.resources.requests)

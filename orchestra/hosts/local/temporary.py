@@ -1,4 +1,4 @@
-"""Removes the temporary data directory of a cluster that has run on this machine, as in `orchestra up`.
+"""Removes the temporary data directory of a local cluster, such as one that `orchestra up` has started.
 
 Rootless containers create files that belong to the user's subordinate ids (/etc/subuid). The user can delete
 those only from inside a user namespace, so this module then runs itself as a program that enters one.
@@ -37,7 +37,7 @@ def remove_temporary(data_dir: Path, keeps_volumes: bool) -> str:
 
 
 def _remove(data_dir: Path, keeps_volumes: bool) -> None:
-    # The first `*` stands for the directory of each node, and the second for each of its volumes.
+    # A volume's files are in NODE/volumes/VOLUME/data.
     if keeps_volumes and any(map(_may_have_data, data_dir.glob(f"*/{VOLUMES_FOLDER}/*/{DATA_FOLDER}"))):
         return
     shutil.rmtree(data_dir, ignore_errors=True)
@@ -51,6 +51,6 @@ def _may_have_data(volume: Path) -> bool:
 if __name__ == "__main__":
     from orchestra_agent.network.rootless import user_namespace
 
-    # Enter a user namespace that owns the files in this data directory.
+    # Become root in a user namespace that maps the subordinate ids, which allows deleting their files.
     user_namespace.enter_for(Path(sys.argv[1]))
     _remove(Path(sys.argv[1]), keeps_volumes=len(sys.argv) > 2)

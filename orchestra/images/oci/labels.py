@@ -14,15 +14,15 @@ NODE: Final = "node"
 # The image label BUILT_BY has the value PUSH if `orchestra push` has assembled the image.
 BUILT_BY: Final = "orchestra.dev/built-by"
 PUSH: Final = "push"
-# The PATH of a container whose image sets none. Pushed Python packages find the node's python3 there.
+# The PATH of a container whose image sets none.
 DEFAULT_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-# BUILT_FOR is an annotation of an OCI image index. It has the value NODES if `orchestra push` chose the
-# platforms from the cluster's nodes, because the user named none. If a node then finds no suitable image in
-# the index, its error message advises the user to run `orchestra push` again.
+# BUILT_FOR is an annotation of an OCI image index. It has the value NODES if the user named no platforms, so
+# that `orchestra push` built for the nodes that the cluster had at that time. A node of another platform that
+# joins later finds no image for itself in the index. Its error message then advises pushing again.
 BUILT_FOR: Final = "orchestra.dev/built-for"
 NODES: Final = "nodes"
-# On a node, these labels name the installed Python and C library. On an image, and on its entry in an index,
-# they name the versions that its packages need.
+# As labels of a Node, these give the versions of its Python and its C library. On an image, and on the
+# image's entry in an OCI index, they give the versions that the image's Python packages need.
 PYTHON: Final = "orchestra.dev/python"
 LIBC: Final = "orchestra.dev/libc"
 # A node label with the Arm version, such as v7. Only nodes with a 32-bit Arm userland have it.

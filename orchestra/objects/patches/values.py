@@ -12,14 +12,14 @@ DEPTH_MAX: Final = 64
 
 
 def load_patch(data: bytes, repeated: list[TreePath] | None = None) -> Any:
-    """Parses a patch, and adds the paths of its duplicate keys to `repeated`.
+    """Parses a patch. For each duplicate key in a JSON object, it appends the key's path to `repeated`.
 
-    Raises: BadRequest if it is not JSON, is nested too deeply or has too many values; TooLarge beyond
-    PATCH_BYTES_MAX.
+    Raises: TooLarge beyond PATCH_BYTES_MAX. BadRequest if the patch is not JSON, or exceeds the parser's
+    limits on the nesting depth and on the total number of JSON values.
     """
     if len(data) > PATCH_BYTES_MAX:
         raise TooLarge(f"the patch has {len(data)} bytes; at most {PATCH_BYTES_MAX} are accepted")
-    patch, paths = load_json(data, "the patch")
+    patch, paths = load_json(data, subject="the patch")
     if repeated is not None:
         repeated += paths
     return patch
@@ -31,7 +31,7 @@ def check_size(patch: Any) -> None:
 
 
 def exceeds_size(value: Any, size: int) -> bool:
-    """Whether json_size() rejects the value with this limit. It inspects at most about `size` bytes."""
+    """Whether `json_size` rejects the value with the limit `size`. It stops counting at that limit."""
     try:
         json_size(value, size)
     except BadRequest:

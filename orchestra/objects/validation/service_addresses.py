@@ -3,10 +3,11 @@
 These rules hold in every cluster. Those that depend on the cluster's address ranges are in
 `orchestra.objects.network.cluster_ips`.
 
-`errors` collects the violations. `errors.with_kubernetes_path(ours, theirs)` is for a violation that
-Kubernetes reports at another field: our command line shows the path `ours`, and REST clients get `theirs`.
-`errors.unique` reports a value that is in the given set already, and adds it. `errors.check_required` reports
-a value that is empty, or that the given function rejects.
+`errors` collects the violations:
+- `with_kubernetes_path(path, kubernetes_path)` gives a violation two field paths. Orchestra's command line
+  shows the first, which leads to the offending value. REST clients get the second, as from Kubernetes.
+- `unique` reports a value that is in the given set already, and adds it.
+- `check_required` reports a value that is empty, or that the given function rejects.
 """
 
 from ipaddress import ip_address
@@ -58,12 +59,14 @@ def keep_addresses(new: core.ServiceSpec, old: core.ServiceSpec) -> None:
     if old.ipFamilyPolicy and not new.ipFamilyPolicy:
         new.ipFamilyPolicy = old.ipFamilyPolicy
     if new.ipFamilyPolicy == old.ipFamilyPolicy == PREFER_DUAL and set(new.ipFamilies) > set(old.ipFamilies):
-        # The manifest lists both families, but the Service got only one, as in a single-stack cluster.
-        # Applying the same manifest again must change nothing.
+        # The update asks for IPv4 and IPv6, but the Service was given only one, as in a single-stack cluster.
+        # Keep that one, so that applying the same manifest again changes nothing.
         new.ipFamilies[:] = old.ipFamilies
-    for values, old_value in ((new.clusterIPs, old.clusterIPs), (new.ipFamilies, old.ipFamilies)):
-        if values[:] == old_value[: len(values)]:
-            values[:] = old_value[: 1 if new.ipFamilyPolicy == SINGLE else 2]
+    # If a new list is empty or is the beginning of the old one, fill in the rest from the old one.
+    count = 1 if new.ipFamilyPolicy == SINGLE else 2
+    for new_values, old_values in ((new.clusterIPs, old.clusterIPs), (new.ipFamilies, old.ipFamilies)):
+        if new_values[:] == old_values[: len(new_values)]:
+            new_values[:] = old_values[:count]
 
 
 def validate_addresses(errors: FieldErrors, spec: core.ServiceSpec) -> None:
@@ -75,7 +78,7 @@ def validate_addresses(errors: FieldErrors, spec: core.ServiceSpec) -> None:
             )
         errors.check_required("spec.externalName", spec.externalName.rstrip("."), names.dns_subdomain)
         return
-    errors.one_of_if_set("spec", spec, "ipFamilyPolicy", (PREFER_DUAL, REQUIRE_DUAL, SINGLE))
+    errors.one_of_if_set("spec", spec, field="ipFamilyPolicy", supported=(PREFER_DUAL, REQUIRE_DUAL, SINGLE))
     seen = set[str]()
     for index, family in enumerate(spec.ipFamilies):
         if family not in FAMILIES:

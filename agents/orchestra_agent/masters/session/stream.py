@@ -1,19 +1,20 @@
 """Serves one stream of the node agent's session with the leader: one gRPC call of `Agents.Session`.
 
-The leader is the master that runs the controllers. Another master may relay the session to it.
-`master_session.py` creates a `SessionStream` for each attempt. The agent first sends Register, and after the
-master's Welcome it sends reports, Events and heartbeats. The master sends batches of changed objects
-(`Orders` messages), which the agent applies in order and acknowledges. The messages are defined in
-`agent_v1.proto`.
+The leader is the master (control plane server) that runs the controllers. Another master may relay the
+session to it. `master_session.py` creates a `SessionStream` for each attempt. The agent first sends Register,
+and after the master's Welcome it sends reports (such as pod statuses), Events and heartbeats. The master
+sends batches of changed objects (`Orders` messages), which the agent applies in order and acknowledges. The
+messages are defined in `agent_v1.proto`.
 
-A receipt is the leader's confirmation that it has stored all reported pod statuses. It lets the next Register
-omit them (see `outbox.py`). The *pace* is the set of heartbeat and ping intervals, which are longer in a
-large cluster.
+Register normally has the statuses of all pods. A *receipt* is the leader's confirmation that it has stored
+them, which lets the next Register omit them (see `outbox.py`). The *pace* is the set of heartbeat and ping
+intervals, which are longer in a large cluster.
 
-The node's *lease* keeps a StatefulSet's pod from running on a disconnected node while its replacement runs
-elsewhere: the node stops such pods before the lease ends (see `registration.py`). While it has such a pod
-(`lease_wanted`), each heartbeat asks for a renewal by setting `asked_ns` to the agent's monotonic time. The
-master answers with the message Heard, which renews the lease from that time on.
+The *lease* is not a Kubernetes Lease object. It is the time for which the node may keep running StatefulSet
+pods without hearing from the leader. The node stops them before the lease ends, so that they never run at the
+same time as their replacements (see `registration.py`). While the node has such a pod, `lease_wanted` is
+true, and each heartbeat asks for a renewal by setting `asked_ns` to the agent's monotonic time. The master
+answers with the message Heard, which renews the lease from that time on.
 """
 
 import asyncio
@@ -39,7 +40,8 @@ T = TypeVar("T")
 
 GOODBYE_TIMEOUT_S: Final = 1.0
 _HEARTBEAT_DEFAULT_S: Final = 10.0
-# The Goodbye with which the agent ends a stream that it replaces at once.
+# Ends a stream when the agent is about to open a new one. The leader then waits 15 seconds before it
+# considers the node lost, as it does when the agent restarts.
 _RECONNECTING_GOODBYE: Final = wire.Goodbye(restarting=True, restart_seconds=15)
 # In a large cluster, an early heartbeat requests a receipt once no pod has been reported for this fraction of
 # the heartbeat interval.
@@ -56,11 +58,12 @@ class StreamRequests:
     goodbye: wire.Goodbye | None = None
     # Send a heartbeat now.
     send_heartbeat: bool = False
-    # The next heartbeat answers the leader's request to test the connections to all masters.
+    # The leader has asked the agent to test its connections to all masters, and the test has finished. The
+    # next heartbeat says so.
     has_tried_masters: bool = False
     # Drop the connection without a Goodbye, because the machine has lost its IP address.
     reconnect: bool = False
-    # End the stream with a Goodbye, and register again on a new connection.
+    # End the stream with a Goodbye, and register again on a new connection, for example with new node labels.
     replace: bool = False
 
     def request_heartbeat(self, has_tried_masters: bool = False) -> None:
@@ -100,7 +103,7 @@ class SessionStream:
         self._call = call
         # Whether the master has sent its complete initial snapshot of objects.
         self.is_synced = False
-        # Whether the master has asked for the usage of pods that autoscalers watch.
+        # Whether the master has asked for the CPU and memory usage of pods that are autoscaled.
         self.was_asked_for_loads = False
         # Whether this agent has ended the stream with a Goodbye.
         self.has_said_goodbye = False
@@ -127,15 +130,16 @@ class SessionStream:
         # This is true only at start-up. It allows the master of a large cluster to answer with Refused and a
         # list of all masters. The agent then connects to a random one, which spreads the agents over them.
         register.may_choose_master = context.masters.may_choose_master
-        # If there is a receipt, it goes into the message in place of the pod statuses that it covers. Those
-        # are `left_out`, and are sent after all if the Welcome does not accept the receipt.
+        # If the agent has a receipt, this puts it into `register`, and removes the pod statuses that it
+        # confirms. The result is those statuses.
         left_out = context.outbox.use_receipt(register)
         await self._write(message)
         async with asyncio.timeout(timeout_s):
             first = await self._read()
         if first.HasField("welcome"):
             self._apply_pace(first.welcome)
-            if not first.welcome.takes_receipt:
+            is_receipt_accepted = first.welcome.takes_receipt
+            if not is_receipt_accepted:
                 context.outbox.requeue_omitted_reports(left_out)
         return first
 
@@ -229,7 +233,8 @@ class SessionStream:
                 case "welcome":
                     self._handle_later_welcome(message.welcome)
                 case "heard":
-                    # A large cluster adds `extension_ms` to the lease, as its failovers take longer.
+                    # In a large cluster, a change of leader takes longer, so the leader lengthens the lease
+                    # by `extension_ms`.
                     context.registration.renew_lease(message.heard.asked_ns, message.heard.extension_ms)
                 case "receipt":
                     context.outbox.take_receipt(message.receipt)
@@ -263,7 +268,7 @@ class SessionStream:
         context = self._context
         if welcome.heartbeat_interval_ms:
             self._apply_pace(welcome)
-        context.masters.on_welcome(welcome.masters)
+        context.masters.on_welcome(addresses=welcome.masters)
         context.registration.masters = tuple(welcome.masters)
         # This wakes the tasks that wait for a change of the registration.
         context.registration.notify()
@@ -271,10 +276,10 @@ class SessionStream:
             context.dialer.probe_all_masters()
 
     async def _handle_updates(self, orders: wire.Orders) -> None:
-        catching_up = await self._context.handler.apply_updates(orders)
-        self._unacknowledged.append((orders.sequence, catching_up))
-        if catching_up is not None:
-            catching_up.add_done_callback(self._acknowledge)
+        routing_update = await self._context.handler.apply_updates(orders)
+        self._unacknowledged.append((orders.sequence, routing_update))
+        if routing_update is not None:
+            routing_update.add_done_callback(self._acknowledge)
         if orders.synced:
             # `on_synced` resets the back-off for reconnecting. That happens here and not at the Welcome, so
             # that a stream that keeps failing during the snapshot backs off.
@@ -283,7 +288,7 @@ class SessionStream:
         self._acknowledge()
 
     def _acknowledge(self, _: object = None) -> None:
-        """Finds the newest batch that is in effect with all earlier ones, for `_send` to acknowledge."""
+        """Advances `_applied` up to the first batch whose task is still running, and wakes `_send`."""
         while self._unacknowledged:
             sequence, task = self._unacknowledged[0]
             if task is not None and not task.done():
@@ -314,7 +319,9 @@ class SessionStream:
             except TimeoutError:
                 is_heartbeat_due = True
             if is_heartbeat_due:
-                next_heartbeat = loop.time() + context.registration.heartbeat_interval_s(self._interval_s)
+                # The interval is shorter while the lease has to be renewed.
+                interval_s = context.registration.heartbeat_interval_s(default_s=self._interval_s)
+                next_heartbeat = loop.time() + interval_s
                 receipt_heartbeat_at = None
                 await self._write(wire.AgentMessage(heartbeat=self._heartbeat()))
                 if not (requests.wake.is_set() or context.outbox.has_events):

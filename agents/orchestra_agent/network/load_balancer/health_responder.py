@@ -1,7 +1,7 @@
-"""A minimal HTTP server for the health checks of load balancers, with one response on each connection.
+"""A minimal HTTP server for the health checks of load balancers. It answers one request per connection.
 
-It serves the Services' health check node ports (`service_health.py`). The agent, the daemon on each node,
-replaces kube-proxy, so this also serves kube-proxy's /healthz, /livez and /proxyMode (`health_ports.py`).
+It serves each Service's healthCheckNodePort (`service_health.py`). Orchestra's node agent also does the work
+of kube-proxy, so this serves kube-proxy's /healthz, /livez and /proxyMode as well (`health_ports.py`).
 """
 
 import asyncio
@@ -11,7 +11,7 @@ from http import HTTPStatus
 from typing import Final, NamedTuple
 
 _REQUEST_BYTES_MAX: Final = 8 << 10
-_REQUEST_S: Final = 5.0
+_REQUEST_TIMEOUT_S: Final = 5.0
 _CLIENTS_MAX: Final = 64
 _CLIENT_ERRORS: Final = (OSError, TimeoutError, asyncio.IncompleteReadError, asyncio.LimitOverrunError)
 
@@ -55,9 +55,9 @@ class HealthResponder:
             oldest.close()
         self._clients[writer] = None
         try:
-            # Only the method and the path are read. h11 would refuse some requests that load balancers send,
-            # such as HTTP/1.1 without a Host header.
-            async with asyncio.timeout(_REQUEST_S):
+            # Parse the method and the path by hand. The HTTP library h11 would refuse some requests that load
+            # balancers send, such as HTTP/1.1 without a Host header.
+            async with asyncio.timeout(_REQUEST_TIMEOUT_S):
                 request = await reader.readuntil(b"\r\n\r\n")
             request_line = request.decode("latin-1").partition("\r\n")[0]
             method, _, rest = request_line.partition(" ")

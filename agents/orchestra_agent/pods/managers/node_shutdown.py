@@ -2,6 +2,7 @@
 
 `daemon/shutdown.py` calls these functions when the node agent is told to stop. The agent receives the same
 signal when it is restarted and when its machine shuts down, so it asks the init system which case it is.
+Unlike a kubelet, it first has its pods "moved": the control plane deletes them and replaces them elsewhere.
 
 The masters are the control plane. The agent's session is its long gRPC stream to the leading master. A worker
 is the task that runs one pod, and iterating over the `PodRegistry` yields all workers of the node. A pod is
@@ -34,7 +35,7 @@ _OPENRC: Final = (Path("/run/openrc/softlevel"), Path("/lib/rc/init.d/softlevel"
 _COMMAND_TIMEOUT_S: Final = 3.0
 _COPY_POLL_S: Final = 0.1
 # How long to wait for the master to begin moving pods. It never does if the cluster has only one node, or if
-# it runs Orchestra 0.3, which lacks this feature.
+# the master runs the old release Orchestra 0.3, which cannot move pods.
 _MOVE_START_TIMEOUT_S: Final = 2.0
 # The leading master may be shutting down with this machine. This is the extra wait for a new leader to begin.
 _NEW_LEADER_TIMEOUT_S: Final = 6.0
@@ -81,6 +82,7 @@ def _is_movable(worker: PodWorker) -> bool:
 
 def _has_move_begun(registry: PodRegistry) -> bool:
     """Whether the master has deleted a pod of this node, in order to replace it elsewhere."""
+    # `deleted` is true as soon as the deletion has been requested, even if the pod still runs.
     return any(worker.state.deleted for worker in registry)
 
 
@@ -98,10 +100,13 @@ async def move_pods(
     deadline = loop.time() + seconds
     # The number of sessions so far. If it changes, the agent has reconnected, possibly to a new leader.
     session_count = session.registration.sessions
+    # This message is the request to move the pods.
     session.outbox.announce_shutdown(seconds, critical_seconds)
     log.info("the machine shuts down: moving its pods", pods=len(registry), seconds=seconds)
+    # `wait_until_gone` returns True once all movable pods are gone, and False if the time runs out first.
     if await registry.wait_until_gone(_is_movable, min(_MOVE_START_TIMEOUT_S, seconds)):
         return True
+    # If the session has broken, the leader may have shut down too. Give another master time to take over.
     if (
         not _has_move_begun(registry)
         and session.has_other_masters
@@ -120,16 +125,16 @@ async def wait_for_last_copies(
 ) -> None:
     """Waits up to `seconds` until the replicated volumes of stopped pods have been copied to another node.
 
-    A replicated volume is a PersistentVolume on this node's disk, of which Orchestra keeps copies on other
-    nodes. The last copy is the one made after the volume's pods have stopped. With it, they can fail over
-    without losing data. `catalog` has the volumes that the master has sent to this node.
+    A replicated volume is a PersistentVolume on this node's disk, which Orchestra periodically copies to
+    another node. Its "last copy" is made after its pods have stopped, so that their replacements on the other
+    node lose no data. `catalog` has the PersistentVolumes that the master has sent to this node.
     """
     from orchestra.objects.volumes.failover_readiness import awaited_copies
 
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(seconds):
-            # `awaited_copies` returns the volumes that still lack their last copy, except those whose copying
-            # has failed or is blocked. This polls, because no single event signals all relevant changes.
+            # `awaited_copies` returns the volumes that still need their last copy. It leaves out those for
+            # which the copy cannot succeed. This polls, because no single event signals all relevant changes.
             while session.connected and awaited_copies(catalog.volumes.values(), node, registry.pods()):  # noqa: ASYNC110
                 await asyncio.sleep(_COPY_POLL_S)
 

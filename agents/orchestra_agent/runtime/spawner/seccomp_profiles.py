@@ -1,4 +1,4 @@
-"""Compiles seccomp profiles in the JSON form of container engines (seccompProfile.type: Localhost).
+"""Compiles the JSON seccomp profiles that pods name with `seccompProfile.type: Localhost` to BPF filters.
 
 libseccomp, which knows the numbers of system calls, has to be installed on the node. It is loaded in a forked
 child, to keep the spawner (the process that starts containers) small.
@@ -6,9 +6,10 @@ child, to keep the spawner (the process that starts containers) small.
 Source: the OCI runtime specification, "Seccomp"; seccomp_rule_add(3).
 """
 
-# Do not move or rename this module or `compiled`. The spawner keeps running while Orchestra is upgraded on
-# disk, and imports this module only when it first needs it. So an old spawner may load this new file, which
-# must then work with the old `syscalls` module that the spawner has already imported.
+# Do not move or rename this module or the function `compiled`. An upgrade of Orchestra replaces the files on
+# disk, but does not restart the spawner, which imports this module only on first use. So a process of the old
+# version may import the new version of this file. For the same reason, use only those functions of `syscalls`
+# that older versions have too: the process has already imported its old `syscalls`.
 
 from __future__ import annotations
 
@@ -83,7 +84,7 @@ def _action(profile: dict[str, Any], action_key: str, errno_key: str) -> int:
 
 
 def _add_architecture(library: ctypes.CDLL, context: ctypes.c_void_p, name: str) -> None:
-    """Adds an architecture, such as 32-bit x86, to a filter. A filter kills the programs of all others."""
+    """Lets a filter accept an architecture, such as 32-bit x86. Calls of any other one kill the program."""
     library.seccomp_arch_resolve_name.restype = ctypes.c_uint32
     architecture = library.seccomp_arch_resolve_name(name.removeprefix("SCMP_ARCH_").lower().encode())
     if not architecture:

@@ -9,8 +9,8 @@ from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read_number
 def add_peaks(pods: Iterable[PodUsage], folders: Mapping[str, str]) -> None:
     """Sets each pod's `memory_peak_bytes`, which is 0 if the kernel does not provide it.
 
-    `folders` gives the directory of the parent cgroup of all pods. With cgroup v2 it is `{"": directory}`.
-    With cgroup v1 it has a directory for each controller, such as `{"memory": directory, "cpu": ...}`.
+    Each pod's cgroup is named after its uid, and all have the same parent cgroup. `folders` locates that
+    parent: it is `{"": path}` with cgroup v2, and `{"memory": path, "cpu": path, ...}` with cgroup v1.
     """
     top = folders.get("") or folders.get("memory")
     if not top:

@@ -40,7 +40,8 @@ _TIMER_TOLERANCE_SECONDS: Final = 0.002
 class ClientMethod(NamedTuple):
     """What all calls of a method share.
 
-    `fixed_headers` is the encoded part of the headers that never changes.
+    `fixed_headers` is the encoded part of the headers that never changes. If `encode` or `decode` is None,
+    the requests or the responses are plain bytes.
     """
 
     path: str
@@ -147,7 +148,8 @@ class ClientCall:
     def begin(self, connection: ClientConnection, request: Any) -> None:
         """Sends the call as soon as the connection has a free stream.
 
-        `request` is the encoded message. For streamed requests it is an iterator of messages, or None.
+        `request` is the encoded message. If the method streams its requests, it is an iterable of messages,
+        or None if the caller will use `write`.
         """
         self._request = request
         self._connection = connection
@@ -190,8 +192,8 @@ class ClientCall:
             self._writing = connection.loop.create_task(self._write_all(request))
         self._wake()
         if len(connection.http2.streams) == 1:
-            # The connection was idle, and the server may have closed it meanwhile. So let the event loop read
-            # the socket before sending. If it is closed, the call fails as not sent, and is safe to retry.
+            # The connection was idle, and the server may have closed it meanwhile. Delay the flush by one
+            # event loop iteration, in which a close is noticed. The call then fails unsent, safe to retry.
             connection.flush_after_poll()
         else:
             connection.flush_soon()
@@ -232,11 +234,12 @@ class ClientCall:
             return
         if self._response_headers is None:
             # In gRPC's Trailers-Only response, the first block of headers is also the last.
+            # `first` makes the parser expect `:status` in it.
             self._response_headers = ResponseHeaders(block.fields)
             trailers = Trailers(block.fields, first=True)
         else:
             trailers = parse_trailers(block)
-        # The headers have a `code` only if the response is not gRPC, as with an HTTP error.
+        # If the response is not gRPC, as with an HTTP error, the headers' `code` is the status to report.
         if self._response_headers.code is not None and not trailers.has_status:
             self.end(self._response_headers.code, self._response_headers.details)
             return
@@ -244,6 +247,7 @@ class ClientCall:
         if trailers.code is Code.OK:
             assert self._messages is not None
             try:
+                # Raises if the last message is incomplete, or a unary response is missing.
                 self._messages.end()
             except BadMessage as bad:
                 self.end(bad.code, bad.reason)
@@ -382,6 +386,7 @@ class ClientCall:
             self.end(bad.code, bad.reason)
             self._error = self._error or CallError(bad.code, bad.reason)
             raise self._error from None
+        # Taking a message may have queued a WINDOW_UPDATE frame.
         if self._connection is not None and self._connection.sender.has_output:
             self._connection.flush_soon()
         return message
@@ -413,10 +418,10 @@ class ClientCall:
         if self._code is None and self._check_size(len(data)):
             assert self._connection is not None
             assert self._stream is not None
-            sent = self._connection.sender.send_data(self._stream, framed(data, self._compresses))
+            fits_window = self._connection.sender.send_data(self._stream, framed(data, self._compresses))
             self._connection.flush_soon()
-            # Flow control may have held back some of the data.
-            if not sent:
+            # Data that exceeds the flow-control window is queued. Wait until it has been sent.
+            if not fits_window:
                 self._writable = self._connection.loop.create_future()
                 await self._writable
         if self._code is not None:

@@ -4,9 +4,9 @@ The connection pools in `pools.py` call it. An `ExtensionServer` is such a serve
 (namespace, name) of its Service, or None if it is given by a host name. A `ServiceEndpoint` is one endpoint:
 an address, a port and possibly a pod.
 
-A master (a control plane server) may have no route to the pod network, so it reaches a pod through a tunnel
-that the node agent (like the kubelet) of the pod's node opens. A Service's pods may sleep, which means that
-they are scaled to zero while idle and started again on demand.
+A master (a control plane server) may have no route to the pod network. So it reaches a pod through a tunnel,
+which the node agent (like the kubelet) on the pod's node opens. Unlike in Kubernetes, a Service's pods may
+"sleep": Orchestra scales them to zero while they are idle, and starts them again on demand.
 """
 
 from orchestra.base.errors import NotFound
@@ -57,8 +57,8 @@ async def resolve_endpoints(
         # kube-apiserver calls the cluster IP, which falls back on terminating pods that still serve.
         # `is_last_resort` selects those.
         endpoints = ready_endpoints(service, slices.items, ports[0].name, is_usable=is_last_resort)
-    # `are_connections_held` is true while the pods sleep or are waking. Having no endpoint is then no error,
-    # because the caller can have the pods started and resolve the server again.
+    # `are_connections_held` is true while the pods sleep or are waking. Having no endpoint is then no error:
+    # the caller wakes the pods, and calls this function again.
     if not endpoints and not are_connections_held(slices.items):
         raise RemoteError(FailureCause.NO_ENDPOINTS, f'no endpoints available for service "{name}"')
     return endpoints, service_may_sleep(slices.items)
@@ -71,8 +71,8 @@ async def tunnel_request_for(
     if server.service is None:
         return None
     namespace, name = server.service
-    # The tunnel is authorized like a `create` request to services/proxy. Without a ProxyRight it would count
-    # as port forwarding, for which the agent also tries to connect to 127.0.0.1 in the pod.
+    # The node agent treats a tunnel without a `proxy` field as port forwarding, for which it also tries
+    # 127.0.0.1 in the pod. The field names the permission for the tunnel: `create` on services/proxy.
     right = streams.ProxyRight(verb="create", resource="services", name=name)
     # With `for_master`, the tunnel counts against a separate limit on the number of a node's open streams,
     # which users' streams (logs, exec) cannot use up.
@@ -89,8 +89,8 @@ async def tunnel_request_for(
     if not pods:
         return None
     pod = pods[0]
-    # If the node has mapped the containerPort to a host port, the endpoint lists the host port. The agent
-    # needs the containerPort.
+    # Unlike in Kubernetes, a node may serve a containerPort under another number, which the EndpointSlice
+    # then lists. The tunnel request needs the containerPort from the pod's spec.
     port.port = declared_port(pod, endpoint.port)
     return streams.StreamRequest(namespace=pod.metadata.namespace, pod=pod.metadata.name, port=port)
 

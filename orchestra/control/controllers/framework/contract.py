@@ -32,7 +32,7 @@ K = TypeVar("K", bound=Hashable)
 # The work queue key of an object: its namespace ("" for cluster-scoped kinds) and its name.
 Key = tuple[str, str]
 
-# An owner with fewer dependent objects than this gets no cooldown.
+# An object that owns fewer objects than this, such as a ReplicaSet with few pods, gets no cooldown.
 COOLDOWN_COUNT_MIN = 50
 COOLDOWN_NS_PER_OBJECT = 50_000
 COOLDOWN_NS_MAX = 200_000_000
@@ -91,7 +91,7 @@ class ControllerContext:
 
     objects: ObjectStore
     informers: Informers
-    # Which nodes' agents are connected.
+    # Tells which node agents (Orchestra's kubelets) are connected to the control plane.
     liveness: Liveness
     # Returns the event recorder for a component's name, such as `deployment-controller`.
     recorder: Callable[[str], Recorder]
@@ -106,19 +106,19 @@ class ControllerContext:
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "selections", PodSelectorIndex(self.informers.of(POD)))
-        # `is_bulk_work_waiting` returns whether the controllers are overloaded: they have used up their share
-        # of the last event loop iteration.
+        # Controllers may run for a limited time in each event loop iteration. `is_bulk_work_waiting` returns
+        # whether they used up that time in the last one, which means that they are overloaded.
         object.__setattr__(self, "bursts", PodBursts(self.clock, is_bulk_work_waiting))
         # With `replays=False`, the handler is not called for the pods that are cached already.
         self.informers.of(POD).subscribe(self.bursts.pod_changed, replays=False)
 
     @property
     def lease_ns(self) -> int:
-        """The longest lease that a node's agent may currently hold.
+        """The longest time for which a node may keep running StatefulSet pods without reaching a master.
 
-        That is the configured time, plus the extra time that the leader grants in a large cluster. An agent
-        that reaches no master for the length of its lease kills the pods that have the annotation
-        `orchestra.dev/at-most-one`, such as StatefulSet pods, so that they never overlap with replacements.
+        A master is a control plane server. Unlike a kubelet, a node agent kills these pods before this time
+        is over, so that they never run at the same time as their replacements. The time is called the node's
+        "lease", but it is not a Lease object. A large cluster adds `lease_extension_ns` to the setting.
         """
         return self.settings.node_lease_ms * NS_PER_MS + self.liveness.lease_extension_ns
 
@@ -129,8 +129,8 @@ class ControllerContext:
         The leader is the master that was elected to run the controllers. A standby master already runs the
         informers' handlers, but no workers.
         """
-        # The "guards" are the preconditions that the store adds to every write. Until this master is the
-        # leader they are NO_TERM, which never holds.
+        # `guards` are preconditions that are added to each of the controllers' writes. Until this master is
+        # the leader they are NO_TERM, a precondition that is always false.
         return self.objects.guarded_store.guards == NO_TERM
 
 
@@ -155,8 +155,8 @@ class Reconciler(Protocol[K]):
         """Returns the keys to reconcile when the controller starts.
 
         A standby master (one that is not yet the leader) calls this while its pod cache is still empty, and
-        not again when it becomes the leader. So if some keys are derived from pods, the controller's pod
-        handler must queue them too, for every pod that is added to the cache, whatever its state.
+        does not call it again on becoming the leader. Keys that are derived from pods are then missing. So
+        the controller's pod handler must queue them too, for every pod that enters the cache, in any phase.
         """
         ...
 

@@ -1,8 +1,8 @@
 """Finds the pods that serve an admission webhook which has to admit these same pods.
 
-If such a webhook fails closed and all its pods are deleted, no replacement can ever be created. So the taint
-eviction controller leaves them on a lost (unreachable) node unless one of the webhook's pods is ready. The
-health checks in `api.requests.extension_checks` also use this module, to recognize such a webhook.
+If such a webhook fails closed and all its pods are deleted, no replacement can ever be created. So, unlike in
+Kubernetes, the taint eviction controller does not evict them from a lost (unreachable) node, unless another
+pod of the webhook is ready. `api.requests.extension_checks` also uses this module, to find such webhooks.
 """
 
 from collections.abc import Container, Mapping, Sequence
@@ -61,15 +61,16 @@ async def irreplaceable_pod_uids(
 ) -> set[str]:
     """Returns the uids of those `pods` whose replacements their own webhook would block, because it is down.
 
-    `pods` are about to be evicted from a lost node. When many nodes are lost at once (by default 16), they
-    are in `cut_off_nodes`. Their pods count as not ready, even though their statuses may not show that yet.
+    `pods` are about to be evicted from a lost node. `cut_off_nodes` are the names of lost nodes whose pods
+    count as not ready, even if the pods' stored statuses still say that they are.
     """
     namespaces = {pod.metadata.namespace for pod in pods}
     uids = set[str]()
-    # Get the current webhook configurations from the store's admission code. `memoized` builds a WebhookIndex
-    # from them, or reuses the last one if they have not changed.
+    # The cluster's current MutatingWebhookConfigurations and ValidatingWebhookConfigurations.
     configurations = await objects.review_dispatcher.configurations.refresh()
-    for hook in configurations.memoized(WebhookIndex).all:
+    # `memoized` builds a WebhookIndex from them, or reuses the last one if they have not changed.
+    all_webhooks = configurations.memoized(WebhookIndex).all
+    for hook in all_webhooks:
         if hook.spec.clientConfig.service.namespace in namespaces and not hook.spec.matchConditions:
             webhook_pods = await self_admitted_pods(objects, hook) or ()
             staying = [pod for pod in webhook_pods if not pod.metadata.HasField("deletionTimestamp")]

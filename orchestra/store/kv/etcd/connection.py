@@ -1,6 +1,6 @@
 """The gRPC channels to the members of an external etcd cluster, with login, retries and failover.
 
-`EtcdStore` sends all its requests through it. They go to one member, and to the next when that member fails.
+`EtcdStore` sends all its requests through an `EtcdConnection`, which uses one member until that member fails.
 """
 
 import asyncio
@@ -37,7 +37,8 @@ ETCD_KEEPALIVE: Final = Keepalive(interval_ms=6000, timeout_ms=3000, without_cal
 ATTEMPT_SECONDS: Final = 2.0
 RETRY_MS: Final = 20
 RETRY_MS_MAX: Final = 1000
-# The most logins during one request. A change of etcd's users may invalidate a new token immediately.
+# How often one request may log in again because its auth token is stale. Once may not be enough: any change
+# of etcd's users or roles can make even a new token stale.
 LOGINS_MAX: Final = 3
 
 _CONNECT_ERRORS: Final = (ConnectionRefusedError, TimeoutError)
@@ -53,6 +54,7 @@ def addresses_of(target: str) -> tuple[str, ...]:
 
 
 def _tls(access: EtcdAccess) -> Tls | None:
+    # `authorities` are the CA certificates. `certificate` and `key` are the client's own.
     return Tls(access.authorities, access.certificate, access.key) if access.tls else None
 
 
@@ -152,8 +154,8 @@ class EtcdConnection:
             effect.
         request: used only to name a key or lease in error messages.
 
-        Raises: CommandRefused, NoSpace, StoreUnavailable. RequestTooLarge is also raised for a response that
-        exceeds gRPC's limit.
+        Raises: CommandRefused if etcd rejects the request, NoSpace if etcd has used up its storage quota,
+        RequestTooLarge if the request or the response exceeds the size limit, and StoreUnavailable.
         """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self.timeout_seconds
@@ -185,9 +187,10 @@ class EtcdConnection:
                 # Try every member once without a pause, and then back off.
                 wait_seconds = 0.0 if tried < len(self._endpoints) else backoff.next_ms() / 1000
                 too_late = loop.time() + wait_seconds >= deadline
-                # `failure` is the error to raise. If this attempt timed out before etcd got the request, keep
-                # the previous attempt's error, which says more about the cause.
-                if failure is None or error.sent or error.code is not Code.DEADLINE_EXCEEDED:
+                # `failure` is the error to raise. A timeout before the request was even sent says little
+                # about the cause, so it does not replace the error of an earlier attempt.
+                timed_out_unsent = error.code is Code.DEADLINE_EXCEEDED and not error.sent
+                if failure is None or not timed_out_unsent:
                     failure = store_error(error, endpoint.address, request)
                 # If the login failed, the request itself was never sent.
                 is_safe_to_retry = repeatable or not is_logged_in or had_no_effect(error)

@@ -30,7 +30,8 @@ T = TypeVar("T")
 def weight_of(*objects: Message | None) -> int:
     """Estimates the CPU cost of processing the objects, for comparison with OFFLOAD_THRESHOLD_BYTES.
 
-    The result is their encoded size in bytes, or more for an object that consists of many small values.
+    The result is their encoded size in bytes. It is raised for an object that consists of many small values,
+    which takes longer to process than its size suggests.
     """
     return sum(estimate_work_bytes(each.SerializeToString()) for each in objects if each is not None)
 
@@ -41,7 +42,7 @@ def is_crd_or_custom(kind: Kind) -> bool:
 
 
 async def run_in_thread_if_long(is_long: bool, step: Callable[[], T]) -> T:
-    """Runs a pure step, in a thread if `is_long`. Long steps with one `queue_name` run one at a time."""
+    """Runs a pure step, in a thread if `is_long`. Long steps wait in a named queue, and run one at a time."""
     return await compute_in_thread_if(is_long, step, queue_name="objects")
 
 
@@ -51,9 +52,8 @@ async def run_pure_for_kind(kind: Kind, is_long: bool, step: Callable[[], T]) ->
     A step on a CustomResourceDefinition or a custom object can take seconds. Built-in kinds have their own
     queue, so that the status update of a large pod does not wait for such a step.
     """
-    return await compute_in_thread_if(
-        is_long, step, "objects" if is_crd_or_custom(kind) else "built-in objects"
-    )
+    queue_name = "objects" if is_crd_or_custom(kind) else "built-in objects"
+    return await compute_in_thread_if(is_long, step, queue_name=queue_name)
 
 
 class Operation(StrEnum):
@@ -81,32 +81,31 @@ class Request(Generic[ObjectT_co]):
     # The currently stored object, which must not be modified. None for a create.
     old: ObjectT_co | None = None
     # "" for the object itself. Besides the kind's own subresources, such as "status", this can be "scale",
-    # "binding", "eviction", or "allocation" for a master's internal write of allocated addresses.
+    # "binding" or "eviction". "allocation" marks the internal write that assigns cluster IPs or pod CIDRs.
     subresource: str = ""
     dry_run: bool = False
     # Who makes the write, whether it is validated exactly as in Kubernetes (`strict`), and where warnings go.
     write_options: WriteOptions = DEFAULT_OPTIONS
     # None unless this is a delete with options.
     delete_options: meta.DeleteOptions | None = None
-    # The metadata.managedFields to store, in their compressed form. None until they are computed. They are
-    # put into `obj` after `Plugin.mutate`.
+    # The metadata.managedFields to store, which Orchestra keeps as compressed bytes. None until they are
+    # computed. They are put into `obj` after `Plugin.mutate`.
     packed_managed_fields: bytes | None = None
     # The ports, addresses and quota that the transaction acquires or releases. Plugins add to this.
     reservations: ReservationSet = NO_RESERVATIONS
     # Whether the write removes the object from the store. A delete may only mark the object as terminating,
     # and an update removes it if it drops the last finalizer. The value is valid from `Plugin.admit` on.
     removes: bool = False
-    # Checks, like etcd's Compare, that the other objects which admission has read are unchanged. The commit
-    # fails unless all hold. The dictionary's key is the store key (or key prefix) that was read. Most entries
-    # are added by `LookupCache`, through which plugins read other objects.
+    # Conditions, like etcd's Compare, that the other objects which admission has read are still unchanged.
+    # The commit fails unless all hold. They are indexed by the store key (or key prefix) that was read.
     preconditions: dict[bytes, Sequence[Compare]] = field(default_factory=dict)
     # Whether to skip admission webhooks and admission policies, usually because they have already run. For
-    # example, they run on a Binding or an Eviction, and not again on the resulting write of the pod.
+    # example, an eviction passes them as an Eviction object, so the deletion of the pod skips them.
     is_reviewed: bool = False
     # Whether a plugin or a webhook may have changed the object.
     is_mutated: bool = False
-    # Set by a fast path for controllers that create many pods from one template (`verbs/pod_batches.py`).
-    # Only the first pod goes through admission and validation. Its copies have this flag, reuse its
+    # When a controller creates many pods from one template, only the first goes through admission and
+    # validation (`verbs/pod_batches.py`). The requests for the others have this flag, reuse the first one's
     # `preconditions`, and go straight to the commit.
     is_preadmitted: bool = False
 
@@ -164,19 +163,19 @@ class Request(Generic[ObjectT_co]):
 
 
 class Plugin(Generic[ObjectT]):
-    """One admission rule. Its class attributes declare which writes it sees. Others skip it at no cost.
+    """One admission rule. It is called only for the writes that its class attributes select.
 
     `mutate` and `admit` may run several times for one API call, so they must have no side effects except on
     the request. They raise an ApiError to refuse the write.
 
-    The type argument is the message class of `kinds`.
+    The type argument is the protobuf class of the objects that the plugin sees, such as `core.Pod`.
     """
 
     # None stands for all.
     kinds: ClassVar[Collection[Kind] | None] = None
     subresources: ClassVar[Collection[str] | None] = ("",)
     operations: ClassVar[Collection[Operation]] = (CREATE,)
-    # Whether the plugin applies only to API requests. It is then skipped for Orchestra's own writes.
+    # Whether the plugin applies only to requests from API clients, and not to the control plane's own writes.
     needs_caller: ClassVar[bool] = False
 
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
