@@ -2,11 +2,11 @@
 
 A restored store lists pods that ended long ago, and lacks the pods that serve now. Applying it at once would
 interrupt every Service. So the node keeps a Service's "old" EndpointSlices, those that it had before the
-restore, until the master sends a ready endpoint for it. The pods behind the old slices keep running.
-`updates.py` calls this module.
+restore, until the master (the control plane) sends a ready endpoint for it. The pods behind the old slices
+keep running. The node agent's `updates.py`, which applies the master's messages, calls this module.
 
-The "catalog" is the node's cache of Services and EndpointSlices. A `ServiceKey` is a namespace and a name,
-here of a slice as well as of a Service.
+The "catalog" is the node's cache of Services and EndpointSlices. A `ServiceKey` is a (namespace, name) pair.
+Despite its name, this file also uses it to identify EndpointSlices.
 """
 
 import asyncio
@@ -23,8 +23,8 @@ from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
-# The steps of a grace period, in seconds after the restore. Pods that have PersistentVolumeClaims start late,
-# because a volume's newest data may be on another node than the backup says.
+# The steps of a grace period, in seconds after the restore. Pods that have PersistentVolumeClaims start late:
+# Orchestra moves volumes between nodes, so the backup may name a node that no longer has the newest data.
 _START_DEFERRED_PODS_S: Final = 10.0
 _DROP_OLD_ENDPOINTS_S: Final = 40.0
 _STOP_OLD_PODS_S: Final = 45.0
@@ -50,8 +50,8 @@ class RestoreGracePeriod:
         # The time of the restore, by the event loop's clock.
         self._restored_at = -math.inf
         self._has_begun = asyncio.Event()
-        # The Services that still use their old slices. Each has the master's new slices, which are withheld,
-        # by their namespace and name.
+        # The Services that still use their old slices: the Service's key -> a slice's key -> the new slice
+        # that the master has sent, and that the catalog has not been given yet.
         self._withheld: dict[ServiceKey, dict[ServiceKey, discovery.EndpointSlice]] = {}
         # The uids of the pods behind the old slices, or their IP addresses if a slice has no uids.
         self._serving: set[str] = set()
@@ -118,18 +118,22 @@ class RestoreGracePeriod:
             self._services.remove_slice(*key)
 
     def keep_if_serving(self, pod: core.Pod, addresses: Iterable[str] = ()) -> bool:
-        """Returns whether a pod that the master does not list may keep running, and if so records it."""
+        """Returns whether a pod that the master does not list may keep running, and if so records it.
+
+        `addresses` are the pod's IP addresses.
+        """
         uid = pod.metadata.uid
         spec = pod.spec
-        # A pod with host ports must stop, because the pods of the backup may need the same ports.
+        # A pod with host ports must stop, because the pods that the master now lists may need these ports.
         # `long_running_ports` are the ports of regular containers and sidecars.
         has_host_ports = spec.hostNetwork or any(port.hostPort for port in long_running_ports(spec))
-        # The control plane may start a replacement for this pod on another node. Running both is unsafe if
-        # the pod has PersistentVolumeClaims, or is "fenced" (limited to one instance, as StatefulSet pods are
-        # by default). Such a pod may stay only if it uses a PersistentVolume that is or was stored on this
-        # node (`last_known`), because its replacement then has to start on this node too.
-        has_local_data = bool(self._volumes.used_by(uid) & self._volumes.last_known.keys())
-        may_stay = not has_host_ports and (has_local_data or not (is_fenced(pod) or claim_names(pod)))
+        # A pod that is "fenced" must never run on two nodes at once. StatefulSet pods are fenced by default.
+        must_be_unique = is_fenced(pod) or bool(claim_names(pod))
+        used_volumes = self._volumes.used_by(uid)
+        # `last_known` has the PersistentVolumes whose data is or was on this node's disk, by name.
+        has_local_data = not used_volumes.isdisjoint(self._volumes.last_known)
+        # The master may start a replacement for this pod on another node, unless its data is on this node.
+        may_stay = not has_host_ports and (has_local_data or not must_be_unique)
         is_serving = not self._serving.isdisjoint((uid, *addresses))
         if may_stay and is_serving and self._seconds_since_restore() < _STOP_OLD_PODS_S:
             self.lingering[uid] = pod

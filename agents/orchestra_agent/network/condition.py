@@ -1,12 +1,12 @@
 """Builds the Node conditions PodNetwork and PoliciesEnforced, which describe how a node's pods are connected.
 
-`node_network.py` calls these functions, and the node agent reports the results in the Node's status. A node
-has a pod network if its pods get addresses of their own. docs/network.md lists the reasons for users.
+Kubernetes does not have these conditions. `node_network.py` calls the functions, and the node agent reports
+the results in the Node's status. A node has a pod network if its pods get addresses of their own.
 
 A `NetworkLayout` has the node's pod CIDR in each IP family. A `RoutingState` says how the pods of other nodes
 are reached: by direct routes or through the VXLAN tunnel. Its `error` is why these could not be set up, if
-they could not. The agent sends test packets ("probes") to other nodes. The `overrides` are the changes to
-routes that these have shown to be necessary: using the tunnel, or a smaller MTU.
+they could not. The agent sends test packets ("probes") to other nodes. If they are lost, it may switch a
+route to the tunnel or lower its MTU, and `RoutingState.overrides` has these corrections.
 """
 
 from collections.abc import Sequence
@@ -30,8 +30,8 @@ def host_network(why: str) -> core.NodeCondition:
 def rootless_network(layout: NetworkLayout) -> core.NodeCondition:
     """Returns the condition PodNetwork of a node with a working pod network whose agent is not root.
 
-    In Orchestra a pod may have no image, and run programs that are installed on the machine. If the agent is
-    not root, such a pod gets no address of its own, and uses the machine's network.
+    In Orchestra, a pod without an image runs programs that are installed on the node. On a node whose agent
+    is not root, such a pod shares the node's network. The message calls these "other pods".
     """
     message = (
         f"pods with an image get addresses of {_pod_cidrs(layout)} in a user namespace, which slirp4netns "
@@ -53,10 +53,11 @@ def pod_network(
 
     `rules_error` is why the node's nftables rules cannot be updated, and `firewall_problem` describes the
     packets that the machine's firewall drops. Each is "" if there is no such problem. `faults` are those that
-    probes have found on the paths to other nodes. `send_only_nodes` are NotReady nodes whose probes arrive
-    here, but that do not answer this node's. The message names them, but they do not make the status False.
+    probes have found on the paths to other nodes. `send_only_nodes` are NotReady nodes from which this node
+    receives probes, but no answers to its own probes. They are listed in the condition's message, and do not
+    affect its status.
 
-    The message omits the number of other nodes, or every Node would need an update whenever a node joins.
+    The message must not include the number of nodes, or every Node would need an update whenever one joins.
     """
     if rules_error:
         message = f"changes of Services are not applied on this node: {rules_error}"

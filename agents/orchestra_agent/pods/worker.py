@@ -5,7 +5,7 @@ carries out the instructions that it returns, mostly in background tasks. Their 
 through the worker's mailbox (`tell` adds a message, and `receive` handles it). The base class `Actor` calls
 `started` before the first message, and `stopped` at the end. `registry.py` starts the workers.
 
-- A plan is the part of a pod's or a container's spec that the state machine needs.
+- A plan is a summary of a pod's or a container's spec, with only what the state machine needs.
 - A run is one start of a container. The first is number 1, and each restart is the next.
 - A checkpoint is the pod's serialized state. The container runtime keeps it, so that a restarted agent can
   take over the running pod.
@@ -14,7 +14,7 @@ through the worker's mailbox (`tell` adds a message, and `receive` handles it). 
 - The master is the control plane. `context.reporter` sends it statuses and Kubernetes Events, and
   `context.record` sends it one such Event. A lowercase "event" is always an input of the state machine.
 - A deleted pod drains: it keeps running until no node routes new connections to it.
-- The spawner is the container runtime's process. It is the parent of all containers, and outlives the agent.
+- The spawner is the container runtime's daemon. It is the parent of all containers, and outlives the agent.
 """
 
 import asyncio
@@ -65,8 +65,9 @@ _RESIZE_TRIGGERS = (events.Started, events.StartFailed, events.Exited)
 class PodWorker(Actor[Message]):
     """Runs one pod on this node. The actor starts when a supervisor calls its `run` method.
 
-    `machine` and `ports` are the restored state of a pod that has run before, and None for a new pod. A
-    `HostPort` has a declared containerPort, and the port on which the container really listens for it.
+    `machine` and `ports` are the restored state of a pod that has run before, and None for a new pod. `ports`
+    has the ports of each container. A `HostPort` pairs a containerPort with the port that the container
+    listens on. They can differ, because Orchestra may assign a port to a pod that shares the node's network.
     """
 
     def __init__(
@@ -100,6 +101,7 @@ class PodWorker(Actor[Message]):
             spawner_root,
             self._sources_changed,
             partial(context.record, pod, "Warning", "TokenMissing"),
+            # Replaces the API server addresses that the pod cannot reach, such as the node's loopback.
             network.api_addresses_for_pod,
         )
         # `context.configs` caches ConfigMaps and Secrets, and `context.volumes` has the PersistentVolumes.
@@ -157,10 +159,11 @@ class PodWorker(Actor[Message]):
 
     @property
     def leased(self) -> bool:
-        """Whether the pod is killed if the node loses contact with the master (by default for 30 seconds).
+        """Whether the pod is killed when the node loses contact with the master for too long (default 30 s).
 
-        That applies to pods with the annotation `orchestra.dev/at-most-one: "true"`, which the StatefulSet
-        controller sets. The master can then replace such a pod without two copies running at once.
+        This feature of Orchestra lets the master replace a pod on an unreachable node without two copies
+        running at once. It applies to pods with the annotation `orchestra.dev/at-most-one: "true"`, which the
+        StatefulSet controller sets. No Kubernetes Lease object is involved.
         """
         return self._sandbox.leased
 
@@ -192,7 +195,7 @@ class PodWorker(Actor[Message]):
 
     async def started(self) -> None:
         if not self._started and not self._is_resumed:
-            # On a rootless node, this decides whether the pod joins the pod network or uses the host network.
+            # If the agent is not root, this decides whether the pod uses the pod network or the node's.
             await self.network.choose_network()
         now = self._now()
         if self.state.stage is not Stage.CLOSED:
@@ -220,15 +223,15 @@ class PodWorker(Actor[Message]):
         """Admits the pod, and reserves its addresses and ports. Returns the event of a rejection, or None."""
         runtime = self._context.runtime
         own_network = self.network.can_have_own_namespace
-        # Rejects a pod that needs a feature which this node lacks. `isolation` says whether containers get
-        # Linux namespaces, `unsupported` has the security features that the node lacks, and `id_count` is the
-        # number of user ids in the agent's user namespace.
         failure = unsupported_pod_failure(
             self._pod,
+            # Whether containers on this node get Linux namespaces.
             runtime.isolation,
-            user_ids.host_uid(),
+            agent_uid=user_ids.host_uid(),
             own_network=own_network,
+            # The security features that this node lacks.
             unsupported=runtime.unsupported,
+            # How many user ids are mapped in the user namespace in which the agent runs.
             id_count=user_ids.agent_namespace.count,
         )
         failure = failure or pressure_failure(self._pod, self._context.pressure_conditions())
@@ -241,9 +244,9 @@ class PodWorker(Actor[Message]):
     def drained(self) -> None:
         """Handles the master's confirmation that no node routes new connections to the deleted pod any more.
 
-        The worker then waits, for about a second at most, until the pod has sent data on each open
-        connection, which shows that its server has accepted them all. Then it fires the DRAIN timer early, so
-        that the state machine stops the containers.
+        The pod's server may not have accepted the last connections yet. So the worker waits, for about a
+        second at most, until the pod has sent data on each open connection. Then it fires the state machine's
+        DRAIN timer early, which stops the containers.
         """
         waiting = self._spawn(self.network.wait_for_open_connections())
         waiting.add_done_callback(lambda _: self._send_soon(events.TimerFired(events.Timer.DRAIN)))
@@ -261,8 +264,9 @@ class PodWorker(Actor[Message]):
             self._report()
             return
         if isinstance(message, events.Exited):
-            # The next checkpoint includes this exit, and the run's writable file system layer is deleted.
+            # The runtime remembers an exit until a checkpoint acknowledges it, as the next one now will.
             self._checkpoints.add_exit(self._runner.name(message.container, message.run))
+            # Deletes the writable file system layer of the run.
             self._spawn(self._runner.delete_layer(message))
             message = self._runner.with_termination_message(message)
         elif isinstance(message, events.PodDeleted):
@@ -276,15 +280,15 @@ class PodWorker(Actor[Message]):
             isinstance(message, events.StartFailed)
             and self._stale_starts.pop(message.container, 0) == message.run
         ):
-            # The new configuration may fix the failure, so skip the back-off. When a missing image or
-            # configuration blocks a start, the state machine decrements the run number: hence `run - 1`.
+            # The new configuration may fix the failure, so skip the back-off. A start that failed for lack of
+            # an image or configuration does not count as a run, so the container is back at run `run - 1`.
             self._send_soon(events.TimerFired(events.Timer.BACKOFF, message.container, message.run - 1))
 
     async def stopped(self) -> None:
         self._stop_background_work()
 
     def _stop_background_work(self) -> None:
-        # A host-network pod with ports may still be waiting for the machine to get the node's IP address.
+        # Opening the sandbox may be waiting for the node's IP address to become available. This ends that.
         self._sandbox.stop_waiting()
         self._unsubscribe()
         self._timers.clear()
@@ -307,8 +311,9 @@ class PodWorker(Actor[Message]):
             grace_s = pod.metadata.deletionGracePeriodSeconds
             event = events.PodDeleted(
                 grace_s * NS_PER_SECOND,
+                # Without a connection, the master's confirmation of the drain could not arrive.
                 skip_drain=not self._context.reporter.connected,
-                # Nodes route to a pod that the API shows as ready, even if it is no longer ready here.
+                # Services route to a pod whose stored status is ready, even if its probe has failed since.
                 is_ready_in_api=is_ready(pod),
                 # The master of a large cluster needs longer to confirm that the pod has drained.
                 extra_drain_ns=self._context.drain_delay_ns,
@@ -424,7 +429,7 @@ class PodWorker(Actor[Message]):
         try:
             await work
         except RuntimeLost:
-            # The agent is about to restart, because its stream of container exits fails with the same error.
+            # Logging is enough: the agent notices the same loss elsewhere, and restarts.
             log.error("lost the spawner", pod=self.title)
         except Exception as error:  # noqa: BLE001 - logs bugs instead of losing them
             log.error("a step of a pod failed", error, pod=self.title)
@@ -440,6 +445,7 @@ class PodWorker(Actor[Message]):
 
     async def _close(self) -> None:
         """Removes the sandbox, and releases the pod's volumes, tokens, addresses and images."""
+        # This only stops the updates of the volumes' files. `release` unmounts them, below.
         await self._volumes.close()
         if self._opening is not None:
             await asyncio.wait([self._opening])

@@ -1,7 +1,7 @@
-"""Validates TLS Secrets, and converts them into certificates that the nodes' HTTP proxy can load.
+"""Validates TLS Secrets, and converts them into certificates for Orchestra's built-in ingress proxy.
 
-The controllers of Ingresses and Gateways, and the one that issues their certificates automatically, share one
-`TlsSecrets`, which caches the results.
+The Ingress controller, the Gateway controller and the certificate issuer share one `TlsSecrets`, which caches
+the results.
 """
 
 import base64
@@ -24,7 +24,7 @@ from orchestra.store.informer import Informer
 
 # The limit of tls.crt and of tls.key. Clients refuse a chain of more than about 100 KiB.
 PEM_BYTES_MAX: Final = 128 * 1024
-# OpenSSL refuses smaller keys at the security level that distributions set.
+# As Linux distributions configure it, OpenSSL refuses smaller keys.
 _RSA_BITS: Final = range(2048, 8193)
 _CURVES: Final = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
 # The DER-encoded OIDs of RSA, elliptic curves and Ed25519. A PKCS #8 key names its algorithm near its start.
@@ -52,7 +52,7 @@ class CheckedCertificate:
     not_before: int = 0
 
     def why_invalid(self, now: int) -> str:
-        """Returns why clients refuse the certificate at this time, as the end of a sentence, or ""."""
+        """Returns why clients refuse the certificate at this time, such as "has expired", or else ""."""
         if now >= self.not_after:
             return "has expired"
         return "is not valid yet" if now < self.not_before else ""
@@ -116,7 +116,7 @@ def _load_private_key(block: bytes) -> PrivateKeyTypes:
         if not _is_supported(block):
             raise BadRequest(_UNSUPPORTED_KEY_MESSAGE)
         # OpenSSL's test that an RSA key's factors are prime would block the event loop for up to seconds. It
-        # can be skipped, because the master never signs with the key.
+        # can be skipped, because this process only passes the key on to the proxies, and never signs with it.
         key = serialization.load_pem_private_key(block, None, unsafe_skip_rsa_key_validation=True)
     except _PARSE_ERRORS:
         raise BadRequest("tls.key cannot be read") from None

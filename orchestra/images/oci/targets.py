@@ -1,9 +1,9 @@
-"""Describes a kind of node by its platform, its Python and its C library.
+"""Describes the platform, the Python and the C library that a node has, or that an image needs.
 
-The command `orchestra push` builds and uploads an image. One that it builds without a base image runs on top
-of the node's own files, so it depends on the node's Python and C library. The same type, `NodeTarget`,
-describes what a node has and what an image needs. Builds use it to decide which images to make, and nodes to
-choose an image from an OCI image index.
+The command `orchestra push` builds and uploads an image. Unlike in Kubernetes, such an image may contain only
+an application and no base image. Its container then sees the node's file system, and uses the Python and the
+C library that are installed there. Builds use `NodeTarget` to decide which images to make, and nodes use it
+to choose an image from an OCI image index.
 """
 
 import re
@@ -16,7 +16,7 @@ from orchestra.images.oci.platforms import Platform
 NO_PYTHON: Final = "none"
 # The platform of a 32-bit userland on a 64-bit Arm kernel, as in the 32-bit Raspberry Pi OS.
 ARM_ON_64_BITS: Final = Platform("linux", "arm", "v8")
-# The pattern of a valid value for each label, in the order of NodeTarget's fields.
+# The keys of the two node labels, with the pattern of a valid value, in the order of NodeTarget's fields.
 _LABEL_PATTERNS: Final = {labels.PYTHON: r"3\.\d{1,2}|none", labels.LIBC: r"(glibc|musl)(-\d\.\d{1,3})?"}
 
 
@@ -66,7 +66,10 @@ class NodeTarget(NamedTuple):
 
     @property
     def kernel(self) -> Platform:
-        """The kernel's platform. An image that has its own libraries has to match only this."""
+        """The platform of the node's kernel, which can be 64-bit although the installed programs are not.
+
+        An ordinary image includes its own libraries, so it can run if it was built for this platform.
+        """
         return Platform("linux", "arm64") if self.platform == ARM_ON_64_BITS else self.platform
 
     def satisfies(self, needed: "NodeTarget") -> bool:

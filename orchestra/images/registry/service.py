@@ -1,4 +1,4 @@
-"""The built-in image registry as a component of a master. `master/run.py` creates and starts it.
+"""The image registry that is built into each master (control plane server). `master/run.py` starts it.
 
 It answers the HTTP requests below /v2, and runs two background tasks. Each blob and manifest ("piece") has a
 record with its metadata in the replicated key-value store, while its content is a file on the masters' disks.
@@ -40,10 +40,11 @@ _RETRY_BACKOFF_MS: Final = (200, 60_000)
 class RegistryService:
     """Holds the parts of a master's registry together, and runs its replication and garbage collection.
 
-    `gate` is the master's access control, and `gate.keys` has its keys for TLS and for decrypting the store.
-    `masters` provides the addresses of all masters. `hosts` are further names of this master that are allowed
-    in the Host header of a plain HTTP request; that check prevents DNS rebinding. `unavailable_reason`
-    returns why the master cannot serve now, or "".
+    gate: authenticates and authorizes requests. `gate.keys` has the master's cryptographic keys.
+    masters: provides the addresses of all masters.
+    hosts: this master's DNS names. To prevent DNS rebinding, the Host header of a plain HTTP request must be
+        one of them, an IP address, `localhost` or the machine's host name.
+    unavailable_reason: returns why the master cannot serve now, or "".
     """
 
     def __init__(
@@ -71,7 +72,7 @@ class RegistryService:
         supervisor.start("image-collector", self._clean_up)
 
     async def answer(self, request: HttpRequest) -> HttpResponse | None:
-        """Answers a request for a path below /v2."""
+        """Answers a request for a path below /v2. Returns None if the response has already been streamed."""
         if self._server is None:
             module = await import_in_thread(f"{__package__}.server")
             # A concurrent request may have created the server during the import.
@@ -86,7 +87,7 @@ class RegistryService:
     async def _follow(self) -> None:
         """Watches the records, and fetches every missing piece. After a failure it checks all again."""
         backoff = Backoff(*_RETRY_BACKOFF_MS)
-        # `records.store` puts a timeout on each call. The watch uses the underlying store, which has none.
+        # `records.store` is a wrapper that adds timeouts. A watch runs indefinitely, so it bypasses that.
         store = self.records.store.unguarded
         while True:
             try:
@@ -95,6 +96,7 @@ class RegistryService:
                     backoff.reset()
                     with store.watch(PREFIX, prefix_end(PREFIX), start_revision=revision + 1) as watch:
                         async for batch in watch:
+                            # The event of a deletion has an empty value.
                             if not await self._fetch(each.kv for each in batch.events if each.kv.value):
                                 break
             except asyncio.CancelledError:

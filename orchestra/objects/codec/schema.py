@@ -111,7 +111,8 @@ class Field:
     sensitive: bool
     # The field is not a pointer in Go, so its zero value means the same as no value.
     plain: bool
-    # Server-side apply: one manager owns the whole message or map, or each whole item of a keyed list.
+    # Server-side apply: one manager owns the whole message or map. In a list with `map_keys`, this applies to
+    # each item.
     atomic: bool
     # Server-side apply: for a field that is one of its list's `map_keys`, the value to assume if an item
     # leaves the field out, such as "TCP" for a port's protocol.
@@ -132,9 +133,9 @@ class Schema:
     def __init__(self, message_type: type[Message], name: str) -> None:
         self.message_type = message_type
         self.name = name
-        # Whether this is CustomObject, which holds any custom resource as metadata and JSON text.
+        # Whether this is CustomObject, the one message type in which Orchestra keeps all custom resources.
         self.is_custom = name == "CustomObject"
-        # The protobuf fields by number. An inlined sub-message is one of them.
+        # The message's own protobuf fields, by number. An inlined sub-message counts as one field here.
         self.direct: dict[int, Field] = {}
         # The JSON fields by name, including those of inlined sub-messages.
         self.by_name: dict[str, Field] = {}
@@ -192,7 +193,7 @@ def _field(descriptor: Any) -> Field:
     if is_map:
         value = descriptor.message_type.fields_by_name["value"]
     shape = _shape(value)
-    plain_message = options.plain and descriptor.message_type is not None
+    is_go_struct_value = options.plain and descriptor.message_type is not None
     return Field(
         name=descriptor.name,
         number=descriptor.number,
@@ -202,9 +203,9 @@ def _field(descriptor: Any) -> Field:
         inline_path=(),
         schema=schema_of(value.message_type) if shape is Shape.OBJECT else None,
         enum=value.enum_type,
-        # The options `always` and `omitted` override the rule that required fields and plain messages are
-        # written even when they are unset, and other fields are not.
-        always_written=options.always or ((options.required or plain_message) and not options.omitted),
+        # Kubernetes' JSON normally has an unset field only if it is required, or is a struct and no pointer
+        # in Go. The exceptions are marked with the option `always` (written) or `omitted` (not written).
+        always_written=options.always or ((options.required or is_go_struct_value) and not options.omitted),
         required=options.required,
         inline=options.inline,
         merge_key=options.merge_key,

@@ -1,8 +1,8 @@
 """One API version of a custom kind: its names, schema, subresources and table columns.
 
-`definition.py` creates a `CustomDefinition` from each CustomResourceDefinition, with an `AddedKind` (the
-kind's names, which all versions share) and a `CustomVersion` for each version. Its base class `Resource`
-describes any kind in one API version, so the store and the APIs can treat custom and built-in kinds alike.
+`definition.py` creates a `CustomDefinition` from each CustomResourceDefinition. That has one `AddedKind` (the
+custom kind's names), and a `CustomVersion` for each version. `CustomVersion` derives from `Resource`, which
+also describes each built-in kind in one API version, so the store and the APIs can treat both alike.
 
 A CustomObject keeps its "content" (everything except apiVersion, kind and metadata) as JSON bytes. An object
 is "normalized" if its content has been pruned and defaulted. Its `schemaHash` then identifies the schema that
@@ -44,7 +44,8 @@ class CustomVersion(Resource, CustomVersionForm):
     `CustomVersionForm` is the interface that server-side apply needs of it.
     """
 
-    # The CustomDefinition to which this version belongs, or a `weakref.proxy` of it (see its `retire`).
+    # The CustomDefinition to which this version belongs. Once the definition is replaced or deleted, this may
+    # be a `weakref.proxy` of it, to avoid a reference cycle.
     definition: Any
 
     def __init__(
@@ -93,8 +94,8 @@ class CustomVersion(Resource, CustomVersionForm):
     def schema(self) -> CustomSchema:
         """The schema, which the first access compiles."""
         schema = CustomSchema(self.props())
-        # `root` compiles lazily. Force that now: once this property is cached, `is_slow_to_load` assumes that
-        # the schema is compiled.
+        # The first access to `root` compiles the schema. Do that here, because `is_slow_to_load` assumes that
+        # a cached `schema` is compiled.
         _ = schema.root
         return schema
 
@@ -140,7 +141,7 @@ class CustomVersion(Resource, CustomVersionForm):
 
         Raises: BadRequest if its content is not a JSON object, or exceeds the limits on size and depth.
         """
-        content, _ = load_json(obj.content or b"{}", "the object's content")
+        content, _duplicate_keys = load_json(obj.content or b"{}", subject="the object's content")
         if not isinstance(content, dict):
             raise BadRequest("the object's content is no JSON object")
         problems = self.schema.prune(content)
@@ -150,18 +151,21 @@ class CustomVersion(Resource, CustomVersionForm):
         return problems
 
     def check_applied(self, obj: Any, config: Mapping[str, object], subresource: str) -> None:
-        """Rejects a server-side apply with a null that the schema forbids. An update would drop that null."""
+        """Rejects a server-side apply whose manifest, `config`, has a null that the schema forbids.
+
+        `obj` is the result of the merge. Other kinds of write are not checked: they silently drop such nulls.
+        """
         if b"null" not in obj.content:
             return
-        # `config` is the applied manifest. With the status subresource, a request to it writes only `status`,
-        # and any other request writes all the rest. Only the written part counts.
+        # Only the fields that the request can write are checked. If the kind has a status subresource, those
+        # are `status` for a request to /status, and all other fields for any other request.
         applied = {
             name: value
             for name, value in config.items()
             if not self.has_status or (name == "status") == (subresource == "status")
         }
         violations = list(
-            islice(disallowed_nulls(self.schema.root, applied, content_of(obj), ""), _NULL_ERRORS_MAX)
+            islice(disallowed_nulls(self.schema.root, applied, content_of(obj), path=""), _NULL_ERRORS_MAX)
         )
         if violations:
             raise invalid(self.kind, obj.metadata.name, violations)
@@ -198,7 +202,7 @@ class CustomVersion(Resource, CustomVersionForm):
         if not encoded.endswith(tail):
             return False
         # Skip the first field, the metadata: one byte of tag, its length, and its bytes.
-        size, start = read_varint(encoded, 1)
+        size, start = read_varint(encoded, start=1)
         return encoded.startswith(head, start + size)
 
     @cached_property

@@ -2,8 +2,8 @@
 
 A user requests certificates with an annotation. They come from an ACME server such as Let's Encrypt, or from
 the cluster's own certificate authority (CA), which can also certify private host names. The leading master
-(the one that runs the controllers) issues them in `control.edge.certificates`. It reports their status in
-another annotation, which the command line and the dashboard read.
+(the control plane server that runs the controllers) issues them in `control.edge.certificates`. It reports
+their status in another annotation, which the command line and the dashboard read.
 """
 
 import json
@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 
 from orchestra.base.records import dataclass
 
-# This annotation of an Ingress or a Gateway requests certificates. Its value is one of the issuers below, or
-# "none".
+# This annotation of an Ingress or a Gateway requests certificates. Its value is "none", or names the issuer:
+# AUTO, ACME or CLUSTER.
 CERTIFICATE: Final = "orchestra.dev/certificate"
 # AUTO means CLUSTER (the cluster's CA) for private host names, and ACME for all others.
 AUTO: Final = "auto"
@@ -92,7 +92,8 @@ class CertificateStatus(NamedTuple):
     Times are in seconds since the epoch, or 0 if they do not apply.
     """
 
-    # The name of the certificate's Secret, or "" if `problem` is about the Ingress or Gateway and no Secret.
+    # The name of the certificate's Secret. It is "" in an extra entry whose `problem` reports mistakes in how
+    # the Ingress or Gateway requests its certificates.
     secret: str
     # The hosts that the certificate covers, or the requested hosts if there is no certificate yet.
     hosts: tuple[str, ...] = ()

@@ -69,12 +69,12 @@ def pack_after_write(scope: WriteScope, new: ApiObject, old: ApiObject | None) -
         if old is None or scope.subresource != "scale":
             return _check_size(new, packing.packed(entries_after_update(scope, entries, old, new)))
         # A write of the scale subresource is recorded as an update of a Scale object. `to_scale` returns the
-        # Scale's entries, one for each owner of the replicas, and `owned_scale` a Scale with only
+        # Scale's entries, one for each owner of the replicas, and `replicas_as_scale` a Scale with only
         # spec.replicas. `from_scale` copies the resulting ownership back into the object's entries.
         scale_entries = scales.to_scale(scope, entries)
         if scale_entries:
-            old_scale = scales.owned_scale(scope, old)
-            new_scale = scales.owned_scale(scope, new)
+            old_scale = scales.replicas_as_scale(scope, old)
+            new_scale = scales.replicas_as_scale(scope, new)
             scale_entries = entries_after_update(
                 scales.scope_of_scale(scope), scale_entries, old_scale, new_scale
             )

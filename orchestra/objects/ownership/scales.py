@@ -7,10 +7,10 @@ a write to a Scale, `recording.py` converts the object's entries (its parsed met
 `Entries` maps an `Owner` (a field manager with its operation, API version and subresource) to a
 `ManagedEntry`: an API version, the set of owned field paths, and the time of the last change (`seconds`).
 
-A `WriteScope` describes a write. Its `form` has the kind and the API version in which the write is made, such
-as Deployment in apps/v1, and converts objects between that version and the stored one. `form_of(api_version)`
-returns the kind's form in another version, or None if that is not served. The form of a custom resource is a
-`CustomVersionForm`, which also has the path of the replicas from the CustomResourceDefinition.
+A `WriteScope` describes a write. Its `form` is a `VersionForm`: an object that stands for one kind in one API
+version, such as Deployment in apps/v1, and converts objects between that version and the stored one.
+`form_of(api_version)` returns the same kind's `VersionForm` for another version, or None if that is not
+served. A custom kind has a `CustomVersionForm`, which also knows the path of the kind's replicas field.
 """
 
 from typing import Any, Final
@@ -46,11 +46,11 @@ def scope_of_scale(scope: WriteScope) -> WriteScope:
     return scope._replace(form=SCALE, form_of=lambda _: None)
 
 
-def owned_scale(scope: WriteScope, obj: Any) -> autoscaling.Scale:
+def replicas_as_scale(scope: WriteScope, obj: Any) -> autoscaling.Scale:
     """Returns a Scale that has only the object's `spec.replicas`, to compare before and after a write.
 
-    Zero replicas leave the field unset. So scaling to zero counts as removing the field, which then has no
-    owner.
+    If the object has zero replicas, the field is left unset, as in the JSON of a Scale in Kubernetes. Scaling
+    to zero thus counts as removing the field, and no field manager owns it afterwards.
     """
     replicas = scope.form.replicas(obj) if isinstance(scope.form, CustomVersionForm) else obj.spec.replicas
     return autoscaling.Scale(spec=autoscaling.ScaleSpec(replicas=replicas or None))
@@ -69,7 +69,10 @@ def _replicas_path(scope: WriteScope, api_version: str) -> FieldSet:
 
 
 def _owner_in_version(version: str, owner: Owner) -> Owner:
-    """Returns the same owner in another API version. The owner of an Apply entry has no version."""
+    """Returns the same owner in another API version.
+
+    As in Kubernetes, only Update entries are kept per API version. For Apply, `api_version` is always "".
+    """
     return owner._replace(api_version=version if owner.api_version else "")
 
 
@@ -85,6 +88,7 @@ def to_scale(scope: WriteScope, entries: Entries) -> Entries:
 def from_scale(scope: WriteScope, entries: Entries, scale_entries: Entries) -> Entries:
     """Returns the object's entries, changed so that its replicas have the same owners as in the Scale."""
     version = scope.form.api_version
+    # `scale_entries` already belong to the Scale. This call only selects those that own its replicas.
     owners = to_scale(scope_of_scale(scope), scale_entries)
     previous_owners = to_scale(scope, entries)
     result = {

@@ -21,6 +21,7 @@ DOCS = {
 class ResourceClaimTemplateStrategy(Strategy[resource.ResourceClaimTemplate]):
     """The strategy for ResourceClaimTemplates. The spec is immutable."""
 
+    # Objects of this kind have no metadata.generation.
     has_generation = False
     docs = DOCS
 
@@ -31,8 +32,8 @@ class ResourceClaimTemplateStrategy(Strategy[resource.ResourceClaimTemplate]):
         from orchestra.objects.validation.devices import validate_claim_spec
         from orchestra.objects.validation.metadata import validate_template_metadata
 
-        # Orchestra 0.4.0 accepted invalid metadata here. For compatibility, `errors.lenient` rejects it only
-        # in the REST API. Other writes, such as those through Orchestra's gRPC API, just get a warning.
+        # A violation in `errors.lenient` is an error in the Kubernetes REST API, but only a warning in
+        # Orchestra's own gRPC API. That keeps clients of release 0.4.0 working, which did not check this.
         validate_template_metadata(errors.lenient, obj.spec.metadata, "spec.metadata")
         validate_claim_spec(errors, obj.spec.spec, "spec.spec")
 

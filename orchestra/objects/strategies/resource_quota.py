@@ -4,9 +4,12 @@ A ResourceQuota limits the total resource usage and the number of objects in a n
 `strategy.py` documents each attribute and hook of a strategy.
 
 `errors` collects the violations. Its checks `one_of` and `check` also return whether the value is valid, and
-`quantity` returns the parsed value, or None if it is invalid. `errors.with_kubernetes_*` returns a view of
-`errors` that adds to each violation the field path or reason that Kubernetes would report. REST clients get
-Kubernetes' path and reason, while Orchestra's command line shows those of the check itself.
+`quantity` returns the parsed value, or None if it is invalid. A violation can have two field paths and two
+reasons: Orchestra's own, for its command line, and those that Kubernetes reports, for REST clients such as
+kubectl. `errors.with_kubernetes_*` returns a view of `errors` that sets the latter.
+
+`kind_using(name)` returns the built-in kind whose objects consume a quota resource, such as Pod for
+`requests.cpu`, or None if there is none.
 """
 
 from collections.abc import Iterable, Sequence
@@ -95,6 +98,7 @@ class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
             )
             if name_errors.one_of(path, each.scopeName, SCOPES, optional=False):
                 _validate_scope(list_errors, path, each, sorted(obj.spec.hard))
+            # Some scopes have an opposite, such as Terminating and NotTerminating.
             if f"Not{each.scopeName}" in scopes:
                 list_errors.invalid(path, each.scopeName, f"conflicts with the scope Not{each.scopeName}")
 
@@ -111,8 +115,7 @@ class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
 
     def warnings(self, obj: core.ResourceQuota) -> Iterable[Violation]:
         for name in sorted(obj.spec.hard):
-            # `count/widgets.example.com` may refer to a custom kind that is not defined yet. `kind_using`
-            # returns the built-in kind whose objects consume a quota resource, or None if there is none.
+            # `count/widgets.example.com` may refer to a custom kind that is not defined yet.
             may_be_custom = name.startswith("count/") and name.count(".") > 1
             if "/" in name and kind_using(name) is None and not may_be_custom:
                 yield Violation(

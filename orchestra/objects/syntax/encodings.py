@@ -25,7 +25,7 @@ _ZERO_BYTE_PATTERNS = (
     (re.compile(rb"[^\0]\0"), "utf-16-le"),
 )
 _LINE_END = re.compile("\r\n?")
-# Concatenated files (`cat a.yaml b.yaml`) have a mark before each part.
+# Concatenated files (`cat a.yaml b.yaml`) can have a byte-order mark at the start of each original file.
 _MARK_AT_LINE = re.compile("^\ufeff+", re.MULTILINE)
 
 
@@ -39,12 +39,14 @@ def decode_text(data: bytes) -> str:
         text = data.decode(encoding)
     except UnicodeDecodeError as problem:
         line = data[: problem.start].decode(encoding, "ignore").count("\n") + 1
+        # For example, "UTF-16" for "utf-16-le".
+        name = encoding.removesuffix("-le").removesuffix("-be").upper()
         raise Unreadable(
             line,
-            f"not {encoding[:6].rstrip('-').upper()}: byte 0x{data[problem.start]:02x} at offset "
+            f"not {name}: byte 0x{data[problem.start]:02x} at offset "
             f"{problem.start} is not valid: save the file as UTF-8",
         ) from None
-    # DOS' end-of-file character, which `copy a+b c` still writes.
+    # Windows appends this end-of-file character (Ctrl-Z) when its `copy` command concatenates files.
     text = text.removesuffix("\x1a")
     if "\r" in text:
         text = _LINE_END.sub("\n", text)

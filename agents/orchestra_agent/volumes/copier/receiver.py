@@ -1,16 +1,21 @@
 """The receiving side of a PersistentVolume copy: makes a local directory equal to the sender's.
 
-`verbs.py`, which runs the copy commands that a node is given, calls it. `sender.py` is the other side. The
-receiver first lists what it has, with a hash for each block. It then applies the differences that the sender
-sends, and verifies a checksum of the whole tree.
+Unlike Kubernetes, Orchestra copies the data of volumes, for example to move them between nodes. `sender.py`
+is the other side. The receiver first lists the files that it has, with a hash for each *block* (64 KiB of a
+file's data). It then applies the differences that the sender sends, and verifies a checksum of the tree.
 
 An *entry* has the path and the metadata of a file of any type. Only regular files have a `size`. If a file
 has several hard links, one entry describes it, and the others only have that entry's path in `same_as`.
+A TreeItem is a local file: its `entry`, its stat result (`status`), and its path in /proc/self/fd (`handle`).
 
-A *block* is 64 KiB of a file's data. A *frame* is a protobuf message between the two sides: `create` replaces
-a file, `entry` lists it or changes its metadata and size, `block` has its data, `remove` deletes it, and
-`end` finishes the list or the transfer. A TreeItem is a local file, with its `entry`, its stat result as
-`status`, and its path in /proc/self/fd as `handle`.
+A *frame* is a protobuf message between the two sides. The receiver lists its files as `entry` frames, and
+then sends `end`. The sender's frames are:
+
+- `create`: creates an empty file, replacing whatever is at its path.
+- `entry`: changes the metadata and the size of an existing file.
+- `block`: has data for the file of the last `create` or `entry`.
+- `remove`: deletes a file.
+- `end`: finishes the transfer, and has the checksum of the sender's tree.
 
 The sender is not trusted. Each path is opened component by component without following symbolic links, and
 only regular files are opened for writing. No other process writes in the directory meanwhile.
@@ -44,15 +49,16 @@ _O_PATH_NOFOLLOW: Final = os.O_PATH | os.O_NOFOLLOW
 def receive_tree(frames: FrameStream, root: Path, hashes: Path, disk_budget: DiskBudget) -> str:
     """Makes `root` equal to the sender's tree, and returns its checksum.
 
-    It returns once the copy is on disk and has the same checksum as the sender's. The caller then sends that
-    checksum as `end`. `hashes` is the file that caches the block hashes of the files in `root`.
+    It returns once the copy is on disk and has the same checksum as the sender's. The caller must then
+    confirm the copy, by sending the checksum back in an `end` frame. `hashes` is the file that caches the
+    block hashes of the files in `root`.
 
     Raises: OrchestraError, OSError; tree.NoSpaceForCopy as soon as `disk_budget` is used up.
     """
     # The file of hashes is absent while a copy is under way. If it is missing now, an earlier copy was
     # interrupted, and what it wrote may not be on disk.
     was_interrupted = not hashes.exists() and any(root.iterdir())
-    local_tree, hash_cache = _scan_tree(root, tree.load_hashes(hashes), set())
+    local_tree, hash_cache = _scan_tree(root, tree.load_hashes(hashes), touched=set())
     for entry in local_tree.values():
         frames.send(entry=entry)
     # `room` is the bytes and the inodes that this disk can spare.
@@ -90,13 +96,13 @@ def _scan_tree(
         entry = entries[item.entry.path] = item.entry
         if not entry.size:
             continue
-        # An item's version is a string that changes whenever the file does.
+        # The cache's key, `item.version`, is a string that changes whenever the file does.
         if item.version in hash_cache and entry.path not in touched:
             entry.hashes = hash_cache[item.version]
         else:
             with tree.errors_with_path(entry.path):
                 entry.hashes = b"".join(
-                    tree.BLOCK_HASH.pack(at, digest) for at, digest, _ in tree.blocks(item)
+                    tree.BLOCK_HASH.pack(offset, digest) for offset, digest, _ in tree.blocks(item)
                 )
         hashes[item.version] = entry.hashes
     return entries, hashes
@@ -172,7 +178,7 @@ class _Writer:
             yield safe_path
 
     def _create(self, entry: Entry) -> None:
-        # This fails with ENOSPC if the disk's free bytes or inodes are down to the reserve that must stay.
+        # This fails with ENOSPC if the disk is so full that the node is about to evict pods.
         self._disk_budget.check()
         with self._safe_path_for_change(entry.path) as safe_path:
             _remove(safe_path)

@@ -9,8 +9,9 @@ type. In comments, a lower-case "schema" is an OpenAPI schema. A `Resource` is a
 a `CustomVersion` is the `Resource` of a custom kind. A `BodyType` is the apiVersion, kind and message of a
 request or response body.
 
-Converting the schema of a large custom kind would block the event loop. So that work is done in generators
-(of the type `Steps`) that yield None now and then, at which point the caller can let other tasks run.
+Converting the schema of a large custom kind in one go would block the event loop. So that work is done in
+generators that yield None now and then, at which point the caller can let other tasks run. `Steps` is the
+type of such a generator; its result is its return value.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -105,6 +106,7 @@ def group_version_kind(api_version: str, kind: str) -> Json:
 def _definition_name(schema: Schema) -> str:
     """Returns Kubernetes' name for the definition of a message."""
     package = schema.message_type.DESCRIPTOR.file.package
+    # Kubernetes has ComponentStatus and ComponentCondition in core/v1, and the metrics in metrics.k8s.io.
     if package == "orchestra.rest.v1" and schema.name.startswith("Component"):
         package = "orchestra.core.v1"
     elif package == "orchestra.rest.v1" and schema.name.endswith("Metrics"):
@@ -120,8 +122,8 @@ class Definitions:
     """Collects the definitions that one document refers to.
 
     major: the version of OpenAPI, 2 or 3.
-    encode: a generator function that returns a custom kind's schema in the document's format. `gnostic.py`
-        passes one that serializes it to protobuf. The default, for JSON, returns the schema unchanged.
+    encode: is applied to the schemas of custom kinds. For a protobuf document, it serializes them. The
+        default, for a JSON document, returns them unchanged.
     """
 
     def __init__(self, major: int, encode: Callable[[Json], Steps] = unchanged) -> None:
@@ -129,8 +131,8 @@ class Definitions:
         self._encode = encode
         # The custom kinds that have been referred to. The dictionary serves as an ordered set.
         self._custom_versions: dict[CustomVersion, None] = {}
-        # The other definitions that have been referred to, by name. Each is either finished, or a message to
-        # derive it from together with the resource whose documentation describes that message.
+        # The other definitions that have been referred to, by name. Each is either finished JSON, or a pair:
+        # the message to derive it from, and the kind under which to look up the message's descriptions.
         self._referenced: dict[str, Json | tuple[Schema, Resource | None]] = {}
         # The (apiVersion, kind) of each message that has been referred to as a kind.
         self._types: dict[Schema, tuple[str, str]] = {}
@@ -165,7 +167,7 @@ class Definitions:
 
     def _list_definition(self, type_: BodyType, resource: Resource | None, list_kind: str) -> Json:
         metadata = self._message_ref(schema_of(meta.ListMeta), None)
-        items = {"type": "array", "items": self._extend(self.kind_ref(type_, resource), {})}
+        items = {"type": "array", "items": self._extend(self.kind_ref(type_, resource), extra_keys={})}
         properties = {
             **_type_fields(),
             "items": {"description": "The objects.", **items},
@@ -186,9 +188,9 @@ class Definitions:
         """
         for custom_version in tuple(self._custom_versions):
             metadata = self._message_ref(schema_of(meta.ObjectMeta), None)
-            metadata_schema = self._extend(metadata, {"description": field_doc(None, "", "metadata")})
+            metadata_schema = self._extend(metadata, {"description": _common_field_doc("metadata")})
             converter = SchemaConverter(
-                self.major, {**_type_fields(), "metadata": metadata_schema}, self._encode
+                self.major, object_fields={**_type_fields(), "metadata": metadata_schema}, encode=self._encode
             )
             # `props` returns the version's openAPIV3Schema.
             schema = yield from converter.convert_root(custom_version.props())
@@ -266,12 +268,12 @@ class Definitions:
             return {**extra_keys, "type": "array", "items": self._extend(value, atomic)}
         if field.is_map:
             return {**extra_keys, **atomic, "type": "object", "additionalProperties": value}
-        # Go writes the zero value of a scalar that is not a pointer (it is `plain`) and lacks `omitempty` (it
-        # is `always_written`).
+        # Kubernetes' JSON has such a scalar even when it is unset, with its zero value. In Go, it is not a
+        # pointer (`plain`) and has no `omitempty` (`always_written`).
         has_zero_default = field.plain and field.always_written and "type" in value
         if self.major == 3 and (field.key_default or has_zero_default):
-            # `key_default` is the default of a field that identifies a list's items, such as "TCP" for a
-            # port's protocol. Clients need it to merge lists. `served_zero` is the zero value, such as "".
+            # `key_default` is set for a list-map key that has a default, such as a port's protocol ("TCP").
+            # Clients need it to merge lists. `served_zero` returns the field's zero value, such as "" or 0.
             extra_keys["default"] = field.key_default or served_zero(field)
         return self._extend(value, {**extra_keys, **atomic})
 
@@ -303,6 +305,7 @@ class Definitions:
                     )
                     for each in message.fields
                 }
+                # The message with a field `rule` is ValidationRule, which requires that field.
                 required = {"required": ["rule"]} if "rule" in properties else {}
                 result.update(type="object", **required, properties=dict(sorted(properties.items())))
         return self._reference(name)
@@ -319,11 +322,15 @@ class Definitions:
         return {"type": "array", "items": value} if field.is_repeated else value
 
 
+def _common_field_doc(name: str) -> str:
+    """Returns the description of a top-level field that all kinds have."""
+    return field_doc(kind=None, message="", field=name)
+
+
 def _type_fields() -> Json:
-    """Returns the properties `apiVersion` and `kind`, with the descriptions that all kinds share."""
+    """Returns the properties `apiVersion` and `kind`."""
     return {
-        "apiVersion": {"description": field_doc(None, "", "apiVersion"), "type": "string"},
-        "kind": {"description": field_doc(None, "", "kind"), "type": "string"},
+        name: {"description": _common_field_doc(name), "type": "string"} for name in ("apiVersion", "kind")
     }
 
 

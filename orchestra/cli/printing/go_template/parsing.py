@@ -14,7 +14,7 @@ from orchestra.cli.printing.go_template.functions import FUNCTIONS
 from orchestra.cli.printing.go_template.tokens import Scanner, TemplateError, Token, parse_constant
 
 DEPTH_MAX: Final = 50
-# The end of an action. It stands in for the next token when none is left.
+# What `_peek` and `_next` return once the current action has no tokens left.
 _END: Final = Token("", "}}")
 _CONSTANTS: Final = {"true": True, "false": False, "nil": None}
 
@@ -72,7 +72,7 @@ class Parser:
 
     def parse(self) -> Body:
         """Parses the whole template, and returns its body."""
-        body, ending = self._body(0, in_loop=False)
+        body, ending = self._body(depth=0, in_loop=False)
         if ending:
             raise TemplateError(f"unexpected {{{{{ending}}}}}")
         return body
@@ -113,6 +113,7 @@ class Parser:
         return body
 
     def _action(self, depth: int, *, in_loop: bool) -> str | Action:
+        # The position of this action's `{{` in the template's text.
         offset = self._scanner.offset
         if keyword := self._take("define", "block", "template"):
             return self._named_template_action(keyword, offset, depth)
@@ -147,18 +148,20 @@ class Parser:
     def _pipeline(self, depth: int, end: str = _END.text, *, is_range: bool = False) -> Pipeline:
         check_depth(depth)
         variables = []
-        sign = ""
+        operator = ""
         # Look ahead for `$a :=`, or in a range for `$a, $b :=`. One of `,`, `:=`, `=` follows each variable.
         count = 2 if is_range and self._peek().kind == "variable" and self._peek(1).text == "," else 1
-        if self._peek(2 * count - 2).kind == "variable" and self._peek(2 * count - 1).text in (":=", "="):
+        last_variable_at = 2 * (count - 1)
+        is_variable = self._peek(last_variable_at).kind == "variable"
+        if is_variable and self._peek(last_variable_at + 1).text in (":=", "="):
             for _ in range(count):
                 variables.append(self._next().text)
-                sign = self._next().text
+                operator = self._next().text
         commands = [self._command(depth)]
         while self._take("|"):
             commands.append(self._command(depth))
         self._expect(end)
-        return Pipeline(commands, variables, sign == ":=")
+        return Pipeline(commands, variables, declares=operator == ":=")
 
     def _command(self, depth: int) -> list[Operand]:
         operands: list[Operand] = []

@@ -1,13 +1,13 @@
 """Sends the HTTP routes of Ingresses and Gateways to the agents, and keeps their proxies' status reports.
 
-It runs on the leader (the master that runs the controllers). The node agents configure their nodes' reverse
-proxies with the routes, and send each proxy's status as a ProxyReport. A *session* is one agent's connection,
-and begins with a *snapshot*: the complete state that the agent needs.
+It runs on the leader: the control plane server that runs the controllers. The node agents configure their
+nodes' reverse proxies with the routes, and send each proxy's status as a ProxyReport. A *session* is one
+agent's connection, and begins with a *snapshot*: the complete state that the agent needs.
 
 The package `orchestra.control.edge` computes the *model*, which is the routing configuration of the whole
-cluster. It is sent in *pieces*, so that a change does not resend all of it. `RouteFeed` handles pieces and
-reports only as encoded bytes, so that a master without routes never imports that package. `hub.AgentHub`,
-which serves the sessions, owns the `RouteFeed`, and `orchestra.control.edge` sets its callbacks.
+cluster. It is sent in *pieces*, so that a change does not resend all of it. That package also sets the
+callbacks of `RouteFeed`. It is imported only if the cluster has routes, so this module must not import it,
+and handles pieces and reports only as encoded bytes.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from orchestra.pb import agent_v1_pb2 as agent
 
 
 def _pending(*, removed: bool) -> bytes:
-    """Encodes the update (an `Order` in the protocol) that sets or removes the "routes pending" marker."""
+    """Encodes an update for an agent, which the protocol calls an `Order`: see _PENDING and _COMPLETE."""
     order = agent.Order(object=agent.OrderedObject(routes_pending=True), removed=removed)
     return agent.Orders(orders=[order]).SerializeToString()
 
@@ -34,12 +34,12 @@ _COMPLETE: Final[Mapping[Hashable, bytes]] = {"routes complete": _pending(remove
 class RouteFeed:
     """Sends the routes to the agents, but only once the model is complete.
 
-    An agent deletes the routes that its snapshot lacks, so a partial model would remove routes in use.
+    An agent deletes every route that is not in its snapshot, so a partial model would remove routes in use.
     """
 
     def __init__(self, sessions: SessionTable) -> None:
         self._sessions = sessions
-        # Set while the model is complete. On a new leader, `control/edge` clears it while building the model.
+        # Set while the model is complete. A new leader clears it, builds the model, and calls `complete`.
         self.completed = asyncio.Event()
         self.completed.set()
         # Returns the encoded updates of all pieces that a node needs, by their outbox keys.

@@ -2,8 +2,8 @@
 
 Orchestra's built-in provisioner stores each volume on one node. The controller moves volumes to other nodes,
 takes snapshots, and *replicates* volumes: it periodically copies them to a second node, for failover. The
-functions in `plans.copies` make its decisions. A *task* is one move, snapshot or the like. An annotation of
-the volume, which `read_copies` parses, records its current task (`task`) and its last one (`ended`).
+functions in `plans.copies` make its decisions. A *task* is one operation on a volume, such as a move. An
+annotation of the volume, which `read_copies` parses, has its current task (`task`) and its last (`ended`).
 
 The input for one volume is a `VolumeObserved`. It comes from the informers' caches, from what the controller
 remembers, and from `context.liveness`, which tracks the connection of each node's agent (its kubelet). It
@@ -47,14 +47,16 @@ WhyUnplaced = Callable[[Sequence[core.Pod], core.Node, Sequence[core.Pod]], str]
 
 @dataclass(slots=True)
 class VolumeMemory:
-    """What the controller remembers about a volume. It is lost when another master becomes the leader."""
+    """What the controller remembers about a volume. It is lost when the control plane's leader changes."""
 
-    # The consecutive failures of each operation on the volume, under a key such as "task/ID" or "replica".
+    # The consecutive failures of each operation, under a key such as "task/<the task's id>", or "replica" for
+    # the periodic replication.
     failures: dict[str, JobFailures] = field(default_factory=dict)
     # The monotonic times at which the last successful replication finished and began.
     replicated_ns: int | None = None
     replication_begun_ns: int | None = None
-    # The monotonic time at which a pod of the volume last ended, or the volume's data was replaced.
+    # The monotonic time at which a pod of the volume last ended, or a task last replaced the volume's data.
+    # If that is after `replication_begun_ns`, the replica is out of date.
     pod_ended_ns: int | None = None
     # The nodes that had no disk space for the replica.
     full_nodes: set[str] = field(default_factory=set)
@@ -102,12 +104,12 @@ class VolumeObserver:
         return [pod for pod in pods if not is_finished(pod)]
 
     def _lost_since_ns(self, node: str) -> int | None:
-        """Returns the monotonic time since which a node's agent has been disconnected, or None."""
+        """Returns the monotonic time from which a node counts as lost, or None if its agent is connected."""
         state = self._context.liveness.state(node)
         if state is not None:
             return state.suspect_since_ns()
-        # The agent has not connected to this master yet. Count from when it first could have. `opened_ns` is
-        # the time since which the master accepts agents, or None if it does not yet.
+        # The agent has never connected to this control plane server. Count from the later of two times: when
+        # this controller started, and when the server began to accept agents (`opened_ns`, None until then).
         opened_ns = self._context.liveness.opened_ns
         return self._context.clock.monotonic_ns() if opened_ns is None else max(self._began_ns, opened_ns)
 
@@ -124,7 +126,7 @@ class VolumeObserver:
         """
         if volume is None or not volumes.node_of(volume) or volumes.is_marked_for_erasure(volume):
             return None
-        found = self.caches.classes.get("", volume.spec.storageClassName)
+        storage_class = self.caches.classes.get("", volume.spec.storageClassName)
         memory = self.memories.get(volume.metadata.name) or VolumeMemory()
         clock = self._context.clock
         liveness = self._context.liveness
@@ -133,11 +135,11 @@ class VolumeObserver:
             self._pods(volume),
             self.nodes.list,
             self._lost_since_ns,
-            {} if found is None else found.parameters,
+            {} if storage_class is None else storage_class.parameters,
             now_ns=clock.monotonic_ns(),
             wall_seconds=clock.wall_ns() // NS_PER_SECOND,
-            # An agent that has been disconnected for this long stops the pods with the annotation
-            # orchestra.dev/at-most-one=true, so that they can safely be replaced on another node.
+            # Orchestra's node agent kills the pods with the annotation orchestra.dev/at-most-one=true once it
+            # has been disconnected for this long. After that, they can safely be replaced on another node.
             lease_ns=self._context.lease_ns,
             failures=memory.failures,
             replicated_ns=memory.replicated_ns,
@@ -146,8 +148,8 @@ class VolumeObserver:
             pod_ended_ns=memory.pod_ended_ns,
             full_nodes=memory.full_nodes,
             is_leaving=self._is_leaving,
-            # Whether all masters were shut down gracefully, and the volume's node has not connected since.
-            # The node has then probably been shut down too, and has not crashed.
+            # True if the whole control plane was shut down gracefully, and the volume's node has not
+            # connected since the restart. The node was then probably switched off on purpose, too.
             is_absent_after_planned_stop=liveness.after_planned_stop
             and liveness.state(volumes.node_of(volume)) is None,
             find_group=cache(partial(self._group, volume)),
@@ -185,7 +187,6 @@ class VolumeObserver:
 
     def _group(self, volume: storage.PersistentVolume) -> ColocationGroup:
         pods, others = self.group_members(volume)
-        # The volumes that users have created, which belong to no node.
-        declared = [each for each in others if not volumes.node_of(each)]
+        user_volumes = [each for each in others if not volumes.node_of(each)]
         members = (self.observe(each) for each in others)
-        return ColocationGroup(pods, [member for member in members if member is not None], declared)
+        return ColocationGroup(pods, [member for member in members if member is not None], user_volumes)

@@ -1,10 +1,10 @@
 """Each master's cache of the stored credentials and of the Trust record, and all writes to them.
 
-A master is a control plane server. A credential lets a user, a node or a joining machine authenticate. The
-Trust record has the cluster's certificate authorities, and for each master an encrypted copy of the keyring,
-which holds the cluster's secret keys. It also has the stage: how far the command `orchestra cluster secure`
-has turned on TLS and authentication. Both records are defined in `trust_v1.proto`, and `store_layout` says
-where they are in the cluster's key-value store.
+A master is a control plane server. A credential authenticates a user, a node, or a machine that is joining
+the cluster. The Trust record has the cluster's certificate authorities, and for each master an encrypted copy
+of the keyring, which holds the cluster's secret keys. The command `orchestra cluster secure` turns on TLS and
+authentication in stages, from OPEN (both are off) to SECURE, and the Trust record has the current stage. Both
+kinds of record are defined in `trust_v1.proto`. `store_layout` has their keys in the key-value store.
 
 Credentials are written by optimistic concurrency. A caller supplies a plan: a function that reads the cache
 and returns the credentials to write and to remove. The transaction succeeds only if no master has written
@@ -72,9 +72,10 @@ class _PendingChange:
 class CredentialCache:
     """The cache. It reads this master's own copy of the store, so authentication works without a quorum.
 
-    `members` returns the names of the masters in the Raft group, and nothing on an external etcd cluster.
-    `keys` has this master's name, its key pair, and its copies of the Trust record and the keyring. Changes
-    of the Trust record are passed to `keys.adopt`, which puts a record into effect if it is newer.
+    `members` returns the names of the masters that replicate the store with Raft. The result is empty if the
+    cluster uses an external etcd as its store instead. `keys` has this master's name, its key pair, and its
+    copies of the Trust record and the keyring, and saves them in a local "key file" at `keys.path`.
+    `keys.adopt` takes a Trust record, and updates these copies if that record is newer.
     """
 
     def __init__(
@@ -88,10 +89,10 @@ class CredentialCache:
         # The IDs of the credentials for each node name. There are several only if an administrator has added
         # a node under a name that already had one.
         self.by_node: dict[str, tuple[str, ...]] = {}
-        # Called when a credential has been removed.
+        # Called when a credential has been removed. The master then authenticates all connected nodes again.
         self.on_removal: Callable[[], None] = lambda: None
-        # Called instead when a browser's dashboard session ends. `on_removal` makes the master check the
-        # credentials of all connected nodes again, which is too much work to do at every logout.
+        # Called in place of `on_removal` if the credential was a login session of the web dashboard. Checking
+        # all nodes at every logout would be too much work.
         self.on_session_end: Callable[[], None] = lambda: None
         # This wrapper puts a deadline on each call. Its `unguarded` is the plain store.
         self._store = GuardedStore(store)
@@ -287,12 +288,12 @@ class CredentialCache:
             kv = await self._store.get(store_layout.TRUST)
             stored = pb.Trust.FromString(kv.value if kv else b"")
             keys.adopt(stored)
-            # Start from `keys.trust` and not from `stored`, which is empty if the store has no record yet or
-            # the record was deleted. This write then creates it.
+            # `keys.trust` is now the newest record. Unlike `stored`, it has content even if the record is
+            # missing from the store, so this write can create it again.
             trust = copy_of(keys.trust)
             if keys.path is None and not trust.keyring_version:
-                # There is no keyring yet, and this master has no key file. It could not decrypt a keyring
-                # after a restart, so the record will hold the keyring unencrypted, in `clear_keyring`.
+                # The first keyring is yet to be created. Without a key file, this master loses its private
+                # key at a restart, so the record will hold the keyring unencrypted, in `clear_keyring`.
                 trust.clear_keyring.SetInParent()
             change(trust, copy_of(keys.keyring))
             if trust == stored:
@@ -308,8 +309,8 @@ class CredentialCache:
     async def bump_revision(self) -> None:
         """Makes a dummy write, which advances the store's revision. Raises: ApiError.
 
-        It helps to purge unencrypted data after encryption at rest is turned on. Compaction discards only the
-        history before a revision, and Raft replaces its snapshot only if its log has grown.
+        Callers use it to purge old, unencrypted data after encryption at rest is turned on. They compact the
+        store or take a new Raft snapshot, and each of these needs a write that is newer than that data.
         """
         await self._wait_for_revision(
             (await self._store.commit((), [Put(store_layout.CHANGES, b"")])).revision
@@ -344,14 +345,15 @@ class CredentialCache:
     async def _confirm_trust(self) -> None:
         """Saves this master's key file, reports its progress in the Trust record, and shares the keyring.
 
-        Its entry in `trust.masters` gets the stage, the keyring version and the number of encrypted resources
-        that it has saved. Commands such as `orchestra cluster secure` wait until every master confirms these.
+        The progress goes into this master's entry in `trust.masters`: the stage, the keyring version, and the
+        length of `trust.encrypted`, each as saved in the key file. Commands such as `orchestra cluster
+        secure` wait until the entries of all masters are up to date.
         """
         keys = self.keys
         stage = keys.trust.stage
         keyring_version = keys.keyring.version
-        # `trust.encrypted` lists the resources that are encrypted at rest. It only grows, so a master
-        # confirms it by its length.
+        # `trust.encrypted` lists the resource types that are encrypted at rest. Items are never removed, so
+        # the length identifies the version of the list.
         encrypted = len(keys.trust.encrypted)
         # A master confirms only what is on its disk. If it serves requests in several processes, it also
         # waits until all of them use this version of the Trust record.
@@ -363,14 +365,14 @@ class CredentialCache:
             members = self.members()
             if members and keys.name not in members:
                 return
-            # Write this master's public key only once per process, unless its entry is gone. Two masters with
-            # the same name on an external etcd cluster would otherwise overwrite each other's forever.
+            # Write this master's public key only once per process, unless its entry is gone. With an external
+            # etcd, two masters may have the same name, and would then keep replacing each other's public key.
             if not self._is_registered or keys.name not in trust.masters:
                 trust_record.register_master(trust, keys.name, keys.public_key)
             own = trust.masters[keys.name]
             if own.public_key == keys.public_key:
-                # If one of this master's listeners cannot switch to TLS, `stage_max` is the first stage,
-                # OPEN. That keeps `orchestra cluster secure` from proceeding. Otherwise it sets no limit.
+                # `stage_max` is normally SECURE. It is OPEN if one of this master's ports cannot switch to
+                # TLS, so that the master reports no progress and `orchestra cluster secure` does not proceed.
                 own.stage = min(stage, keys.stage_max)
                 own.keyring_version = keyring_version
                 own.encrypted = encrypted

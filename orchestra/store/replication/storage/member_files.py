@@ -24,7 +24,7 @@ class MemberFiles:
     disk: Disk
     # The thread that reads and writes the log.
     log_io: IoThread
-    # The thread that writes this member's own snapshots.
+    # The thread that writes the snapshots that this member takes (not those that the leader sends it).
     snapshot_io: IoThread
 
     @classmethod
@@ -39,9 +39,9 @@ class MemberFiles:
     ) -> Self:
         """Starts the threads, and opens or creates the data directory of member `name`.
 
-        `segment_bytes` is the size of one log file. `bootstrap` has the cluster's id and the member's id for
-        a new directory, or is None for a cluster of one member. `start_io` starts a thread with the given
-        name.
+        `segment_bytes` is the size of one log file. `bootstrap` has the ids and the initial members to write
+        into a new directory. If it is None, a new directory starts a new cluster with only this member.
+        `start_io` starts a thread with the given name.
 
         Raises: StorageError.
         """

@@ -1,9 +1,9 @@
 """Builds a container's root file system in its own mount namespace, between fork and exec.
 
-The root is based on an image, or on the node's own `/`, whose submounts are added read-only. On top come the
-container's own /proc, /sys, /dev/pts, the pod's /dev/shm, and the volumes. To "stage" a mount is to make it
-in a scratch directory, and to move it into the root later. A preforked process can thus make these mounts
-before it is assigned a container.
+The root is based on an image. Unlike in Kubernetes, it can also be based on the node's own `/`, whose
+submounts are added read-only. On top come the container's own /proc, /sys, /dev/pts, the pod's /dev/shm, and
+the volumes. To "stage" a mount is to make it in a scratch directory, and to move it into the root later. That
+speeds up starts: a process can be forked and stage these mounts before there is a container for it to run.
 
 `containers/child.py` calls `stage`, `build`, `mount_cgroups`, `enter` and `make_read_only`, in this order. It
 runs in a fork of the spawner, the parent process of all containers. "Node" and "host" both mean this machine.
@@ -11,17 +11,20 @@ The argument `node` has what the roots of all containers share, `pod` has what t
 tmpfs at `pod.path`, and `config` describes the container.
 """
 
-# The key `base` of the configuration is "image", "node" (the node's files below a writable layer), "live"
-# (the node's files without an overlay) or "programs" (an empty root, to which only the node's programs and
-# libraries are added; `config["shown"]` lists their paths).
-# `layers` has the directories of the image's layers, and `image_volumes` the paths of its VOLUME
-# instructions. `no_devices_in_volumes` asks for nodev mounts, because no cgroup restricts the container's
-# devices. `cgroup_view` says what to mount at /sys/fs/cgroup. `security_of` returns the security settings.
-# There, `confined` means that the pod's Kubernetes namespace enforces a level of Pod Security.
+# `config["base"]` says what the root is made of:
+# - "image": the image's layers, whose directories are in `config["layers"]`.
+# - "node": an overlay of the node's files, with a writable layer on top.
+# - "live": the node's files, as read-only bind mounts.
+# - "programs": an empty root with only the node's programs and libraries, the paths in `config["shown"]`.
 #
-# Two read-only layers lie over the node's files. The "node's layer" hides /tmp, /run and `node.hidden`, the
-# data directories of Orchestra. `node.has_node_layer` is false if that layer could not be created. The pod's
-# layer is the directory `{pod.path}/names`. It holds the files that `pod.files` lists, such as /etc/hosts.
+# Further keys of `config`: `image_volumes` has the paths of the image's VOLUME instructions.
+# `no_devices_in_volumes` asks for nodev mounts; it is set if no cgroup restricts the container's devices.
+# `cgroup_view` says what to mount at /sys/fs/cgroup. `security_of(config)` returns the security settings,
+# in which `confined` means that the pod's Kubernetes namespace enforces a level of Pod Security.
+#
+# An overlay of the node's files has two more read-only layers. The "node's layer" hides /tmp, /run and
+# Orchestra's data directories (`node.hidden`). `node.has_node_layer` is false if it could not be created. The
+# "pod's layer" has the pod's own /etc/hosts and the like, whose paths are in `pod.files`.
 #
 # `node.overlay_options` and `node.image_options` are the mount options for an overlay of the node's files and
 # of an image. Each is "" if such an overlay does not work here. `node.upper_in_memory` and
@@ -114,7 +117,7 @@ def build(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> list[tuple
             node, config["layers"], _upper_directory(pod, config, node.image_upper_in_memory)
         )
         if config["no_devices_in_volumes"]:
-            syscalls.restrict_mounts(root, root, MS_NODEV)
+            syscalls.restrict_mounts(root, target=root, flag=MS_NODEV)
         mount(f"{node.directory}/{_STAGE}/proc", f"{root}/proc", "", MS_MOVE)
         volumes = image_mounts.mount_all(node, pod, config)
     else:
@@ -136,7 +139,7 @@ def _build_on_node(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> l
     """Mounts a root that is not an image's. Returns further mounts to make together with the volumes."""
     root = node.mount_point
     security = security_of(config)
-    pod_layer = f"{pod.path}/names"
+    pod_layer = _pod_layer(pod)
     layers = config["layers"]
     volumes = []
     if config["base"] == "programs":
@@ -145,13 +148,13 @@ def _build_on_node(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> l
     else:
         _mount_node_files(node, pod, config)
     if layers:
-        # The image was built without a base image, and contains only the application, in /app.
+        # An image can also supply just an application in /app, which runs on the node's files.
         upper = _upper_directory(pod, config, node.image_upper_in_memory)
         app = image_rootfs.mount_app(node, layers, upper, security["read_only"])
         app.flags = MS_NODEV if config["no_devices_in_volumes"] else 0
         volumes.append(app)
     for path in _STAGED:
-        # A confined container gets its own /sys later.
+        # For a confined container, `mount_cgroups` mounts a new sysfs instead.
         if path != "/sys" or not security["confined"]:
             mount(f"{node.directory}/{_STAGE}{path}", root + path, "", MS_MOVE)
     if pod.own_network and not security["confined"]:
@@ -162,6 +165,7 @@ def _build_on_node(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> l
     for path in devices:
         bind_device(root, path, path)
     if not _is_overlay(node, config):
+        # Without an overlay, each file of the pod's layer is bind-mounted like a subPath of a volume.
         volumes += [
             MountSpec(pod_layer + path, path, read_only=False, volume=pod_layer) for path in pod.files
         ]
@@ -174,6 +178,11 @@ def mount_cgroups(node: NodeRootfs, config: ProcessConfig) -> None:
         cgroup_view.mount_view(node.mount_point, config["cgroup_view"])
     elif security_of(config)["confined"]:
         confined_rootfs.mount_sys(node, cgroups.group_of(config["container"]))
+
+
+def _pod_layer(pod: PodRootfs) -> str:
+    """Returns the directory of the pod's layer."""
+    return f"{pod.path}/names"
 
 
 def _is_image(config: ProcessConfig) -> bool:
@@ -207,7 +216,7 @@ def _mount_node_files(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -
     if is_overlay:
         upper = _upper_directory(pod, config, node.upper_in_memory)
         make_upper(upper)
-        mount_overlay(root, [f"{pod.path}/names", f"{node.directory}/node", "/"], upper, node.overlay_options)
+        mount_overlay(root, [_pod_layer(pod), f"{node.directory}/node", "/"], upper, node.overlay_options)
     else:
         volume_mounts.mirror_read_only("/", root)
     if not is_overlay or not node.has_node_layer:
@@ -216,7 +225,7 @@ def _mount_node_files(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -
         if path in pod.files:
             # Container engines and `ip netns exec` mount the node's resolv.conf. It must not cover the pod's.
             continue
-        # If Orchestra is installed below /tmp or /run, its directories stay visible in the container.
+        # Orchestra may be installed below /tmp or /run. Those are empty here, so create the mount point.
         if path in node.program_directories:
             os.makedirs(root + path, exist_ok=True)
         mount(staged, root + path, "", MS_MOVE)
@@ -302,15 +311,16 @@ def _stage_host_mounts(node: NodeRootfs) -> None:
 def _host_mounts(node: NodeRootfs) -> list[tuple[str, str]]:
     """Returns (path, staging path) of the host's mounts that have to be added to the root.
 
-    Without overlayfs, the root consists of recursive bind mounts of the entries of `/`. It then lacks only
-    the directories of Orchestra's programs below /tmp or /run, which `_cover_private` has covered.
+    These are normally the host's submounts, which an overlay of `/` does not include. Without overlayfs, the
+    root consists of recursive bind mounts, which do include them. In that case only the directories in which
+    Orchestra is installed below /tmp or /run have to be added, because `_cover_private` hides them.
     """
     paths = node.host_mounts if node.overlay_options else node.program_directories
     return [(path, f"{node.directory}/{_STAGE}/{_staging_name(path)}") for path in paths]
 
 
 def _staging_name(path: str) -> str:
-    """Returns a file name that no other path has."""
-    # All containers share the staging directory. With numbered names, one container could need a directory
-    # at a name where another has left a file.
+    """Returns a file name that is unique to a path."""
+    # All containers share the staging directory, so a name must always stand for the same path. Otherwise one
+    # container could need a directory as its mount point where another has left a file.
     return path.replace("%", "%%").replace("-", "%_").replace("/", "-")
