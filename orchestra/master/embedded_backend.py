@@ -1,8 +1,8 @@
 """Runs the embedded store, where each master (control plane server) is a member of one Raft group.
 
 `StoreBackend` is the interface through which a master uses either this store or an external etcd. `run.py`
-calls `open_embedded` unless it is configured with the latter. The backend wraps the Raft `Member`, its gRPC
-transport to the other masters, the optional etcd-compatible API, and scheduled backups.
+calls `open_embedded` unless the master is configured to use etcd. The backend wraps the Raft `Member`, its
+gRPC transport to the other masters, the optional etcd-compatible API, and scheduled backups.
 
 An open (insecure) cluster is one without TLS, authentication or encryption of Secrets. The "gate" is the
 master's access control, and `gate.keys` is this master's copy of the cluster's cryptographic keys. "Hello" is
@@ -52,8 +52,8 @@ log = get_logger("master")
 
 TRANSFER_SECONDS = 1.0
 STOP_GRACE_SECONDS = 0.5
-# An empty file in the data directory. It exists from the first step of `orchestra cluster secure` until the
-# files with plain Secrets are replaced, so that a master that restarts in between still replaces them.
+# An empty file in the data directory. It exists from the first step of `orchestra cluster secure` until
+# Raft's log and snapshots hold no unencrypted Secrets, so that a master that restarts finishes the cleanup.
 _PLAIN_FILES_MARKER = "plain-secrets-remain"
 # The authorization rules of the peer port: every method needs the right to connect as a Raft peer.
 _PEER_RULES = {
@@ -78,7 +78,7 @@ class EmbeddedBackend:
         self._started_insecure = gate is not None and not gate.keys.is_secure
         self._settings = settings
         self._member = member
-        # Tracks whether this member can serve requests, or is cut off from its leader.
+        # The state of this member's contact with the Raft leader: whether it is cut off, or far behind.
         self.contact = member.contact
         # Maintains this master's own membership: its published addresses, its promotion and its removal.
         self._own_member = OwnMember(settings, member, ask_hello)
@@ -87,7 +87,11 @@ class EmbeddedBackend:
         self._health = MemberHealth(member, ask_hello)
         # Serves the API calls that list, add and remove members.
         self.members: Members | None = Members(
-            member, member.election, self._health.conditions, transport.connected if transport else None
+            member,
+            member.election,
+            conditions=self._health.conditions,
+            # Returns the ids of the members to which this one has a connection.
+            connected=transport.connected if transport else None,
         )
         self._backups = self._scheduled_backups()
 
@@ -158,12 +162,17 @@ class EmbeddedBackend:
         self._member.api_address = api_address
         if settings.etcd_listen:
             etcd_api = await import_in_thread("orchestra.api.etcd.server")
-            # `progress_seconds` is the interval of progress notifications on an idle watch.
             self._etcd = etcd_api.EtcdServer(
-                self._member, progress_seconds=settings.progress_seconds, access=(self.gate, objects)
+                self._member,
+                # The interval of progress notifications on an idle watch.
+                progress_seconds=settings.progress_seconds,
+                # With these, the server authenticates and authorizes its callers.
+                access=(self.gate, objects),
             )
-            etcd_address = settings.etcd_address(await self._etcd.start(settings.etcd_listen))
-        # These tasks finish by themselves. `forget` then drops them from the supervisor's status.
+            etcd_port = await self._etcd.start(settings.etcd_listen)
+            etcd_address = settings.etcd_address(etcd_port)
+        # These tasks run only once. `forget` does not cancel a task: it makes the supervisor stop listing the
+        # task once it has ended.
         supervisor.start("addresses", lambda: self._own_member.publish(api_address, etcd_address))
         supervisor.forget("addresses")
         # A master that has joined a running cluster becomes a voter, unless it is set to remain a learner.
@@ -175,28 +184,29 @@ class EmbeddedBackend:
             supervisor.forget("old-files")
 
     async def _replace_plain_files(self) -> None:
-        """Waits until an open cluster is made secure, and rewrites the files that held plain Secrets."""
+        """Waits until an open cluster is made secure, and replaces Raft's files with unencrypted Secrets."""
         keys = self.gate.keys
         marker = self._settings.data_dir / _PLAIN_FILES_MARKER
         if self._started_insecure:
-            # `orchestra cluster secure` takes the cluster through several stages, starting from OPEN.
+            # Wait until `orchestra cluster secure` has begun. `trust.stage` is the progress of that command.
             await keys.wait_until(lambda: keys.trust.stage != trust_v1_pb2.OPEN)
             await asyncio.to_thread(marker.touch)
             await asyncio.to_thread(sync_directory, marker.parent)
         elif not await asyncio.to_thread(marker.exists):
             return
         await keys.wait_until(lambda: keys.is_secure)
-        # Raft's old snapshots and log files still have the unencrypted Secrets, so this takes new snapshots
-        # until all old files are deleted. A snapshot can be taken only if the log has grown since the last
-        # one, so before each it calls `bump_revision`, which makes a dummy write.
-        await self._member.snapshots.replace_files(self.gate.credential_cache.bump_revision)
+        # `replace_files` takes new snapshots until Raft has deleted all its old snapshots and log files. A
+        # snapshot needs a log that has grown since the last one, so it is given a way to make a dummy write.
+        make_dummy_write = self.gate.credential_cache.bump_revision
+        await self._member.snapshots.replace_files(make_dummy_write)
         await asyncio.to_thread(marker.unlink)
         log.info("replaced the files that held Secrets in plain text")
 
     def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupItems | None = None) -> None:
         """Starts the leading master's tasks: it watches the others' health, and takes scheduled backups.
 
-        `recorder` records Events, and `items` supplies the images and the volumes for a backup.
+        `recorder` records Events. A backup can also include the built-in registry's container images and the
+        data of persistent volumes, which it reads from `items`.
         """
         supervisor.start("masters", lambda: self._health.run(recorder))
         if self._backups is not None:
@@ -286,8 +296,9 @@ async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
         raise
     responder.member = member
     if transport is not None:
-        # The member calls this at each heartbeat. If the event loop is too busy to make that call in time, a
-        # background thread tells the peers that this member is alive, so that they start no election.
+        # A watchdog: the member calls this function at each Raft heartbeat interval. If a call is overdue,
+        # the event loop is blocked. A thread of the transport then tells the peers that this member is still
+        # alive, so that they start no election.
         member.report_on_time = transport.report_on_time
         # The peers' addresses in the Raft membership may be out of date, so the transport also tries those in
         # --initial-cluster.

@@ -1,9 +1,9 @@
 """Holds the components of one process of a master, after `run.assemble` has created them.
 
-A master is one process by default. It can also split into a parent process, which has the store, and child
-processes for the control plane and the API (see `processes/`). Each of them has its own `MasterParts`. The
-control plane here means the components, such as the controllers, that run only on the master that is elected
-as the leader.
+A master is a control plane server, and is one process by default. It can also split into a parent process,
+which has the store, and child processes for the control plane and the API (see `processes/`). Each of them
+has its own `MasterParts`. The control plane here means the components, such as the controllers, that run only
+on the master that is elected as the leader.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 
 class MasterParts:
-    """The components of a process. Which of them it starts depends on its role; a single process starts all.
+    """The components of a process. A master that is split starts only some of them in each process.
 
     `backend` is the open key-value store, with the leader election among the masters that share it. `live`
     holds the current settings, which change when the configuration is reloaded. An actor is a task that runs
@@ -41,7 +41,7 @@ class MasterParts:
     network: MasterNetwork
     # The built-in image registry.
     registry: RegistryService
-    # Dispatches the plain HTTP requests on the API port, such as those of the REST API.
+    # Dispatches the HTTP requests on the API port that are not gRPC, such as those of the REST API.
     web: HttpDispatcher
     # The gRPC server on the API port.
     server: ApiServer
@@ -58,19 +58,19 @@ class MasterParts:
         self.started_seconds = 0
         # The port of the master's API, once it listens.
         self.port = 0
-        # Called when this master becomes the leader. Returns True, at most once, if its previous run ended
-        # with a graceful stop and no other master has led since. The whole cluster was then probably shut
-        # down on purpose, so a node that has not reconnected does not count as crashed (`planned_stop.py`).
+        # Called when this master becomes the leader. Returns whether the whole cluster was probably shut down
+        # on purpose: this master was stopped gracefully, and is the first to lead since then. Nodes that have
+        # not reconnected then count as shut down, not as crashed. Only the first call can return True.
         self.consume_planned_stop: Callable[[], bool] = lambda: False
-        # In the parent process, it returns the tasks that are not under `supervisor`: those that run the
-        # child processes and, while this master leads, the health checks and the backups.
+        # Returns this process's tasks that run under other supervisors. Only a parent process has any: they
+        # run the child processes and, while this master leads, the health checks and the backups.
         self.extra_actors: Callable[[], Sequence[ActorStatus]] = lambda: ()
-        # In a child process, it returns the tasks of the parent process.
+        # In a child process, this returns the status of the parent process's tasks.
         self.parent_actors: Callable[[], Sequence[ActorStatus]] = lambda: ()
         # Stops the master's child processes. The default does nothing.
         self.stop_children: Callable[[], Awaitable[None]] = partial(asyncio.sleep, 0)
         # Takes part in the leader election, and runs the control plane while this master leads. It is None
-        # until `load_runner` in `splitting.py` has imported the control plane's code into this process.
+        # until this process has imported the control plane's modules, which `splitting.py` does on demand.
         self.runner: LeaderRunner | None = None
 
     def actors(self) -> Sequence[ActorStatus]:

@@ -20,9 +20,10 @@ def env_file_reader(
     """Returns a function that reads a file, given a volume's name and a path in that volume.
 
     That function returns None for a missing file, and raises EnvironmentFailure, also for files over 1 MiB.
-    In-memory volumes are mounted only in the mount namespace of the spawner (the container runtime). The
-    agent reaches a path there by prepending `spawner_root`, such as /proc/self/fd/7: an open descriptor of
-    that namespace's root directory. It is "" if the spawner has no mount namespace of its own.
+
+    In-memory volumes are mounted only in the mount namespace of the spawner, the process that starts
+    containers. `spawner_root` is a path to the root directory of that namespace, such as /proc/self/fd/7, and
+    is put before each volume's path. It is "" if the spawner shares the mount namespace of this process.
     """
 
     def read(volume: str, path: str) -> str | None:

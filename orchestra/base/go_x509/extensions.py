@@ -3,10 +3,11 @@
 The aim is to accept the same certificates as Kubernetes, which is written in Go. So some extensions are
 parsed only because Go refuses a certificate in which they are malformed. `certificate.py` calls this module.
 
-A `DerReader` is a cursor in the DER elements of the bytes `data`, and is true while elements are left. It
-also has a description of those bytes, for the error that `malformed` returns. `is_at` tests the tag of the
-next element. `enter` returns a reader for the content of the next element, by default a SEQUENCE. The
-context-specific tag [n] is written `PRIMITIVE + n` or `CONSTRUCTED + n`.
+A `DerReader` is a cursor in the DER elements of the bytes `data`. `bool(reader)` is True while elements are
+left. `is_at` tests the tag of the next element. `enter` returns a reader for the content of the next element,
+by default a SEQUENCE. `malformed` returns the error "x509: malformed WHAT", where `what` is the reader's name
+for its part of the certificate. The context-specific tag [n] is `PRIMITIVE + n` or `CONSTRUCTED + n`, so
+either constant by itself is [0].
 """
 
 import ipaddress
@@ -31,7 +32,8 @@ _NEVER_CRITICAL: Final = {
     "2.5.29.35": "authority key identifier",
     "1.3.6.1.5.5.7.1.1": "authority info access",
 }
-# The ID of a certificate policy: the contents of an OBJECT IDENTIFIER whose numbers may have any size.
+# A valid ID of a certificate policy: the contents of an OBJECT IDENTIFIER. That is one or more numbers of any
+# length in base 128, without leading zeros. All bytes of a number except the last have the high bit set.
 _POLICY: Final = re.compile(rb"(?:(?:[\x81-\xff][\x80-\xff]*)?[\x00-\x7f])+")
 
 
@@ -51,7 +53,7 @@ class Extensions:
     # Whether a critical extension is unknown or only partly understood, which makes the certificate unusable.
     has_unhandled_critical: bool = False
     is_ca: bool | None = None
-    # The most intermediates that may follow below. A negative number means no limit.
+    # The maximum number of intermediate CAs between this CA and a leaf certificate. Negative means no limit.
     path_length: int = -1
     # The nine bits of the key usage, with digitalSignature as the highest. 0 restricts nothing.
     key_usage: int = 0
@@ -64,11 +66,12 @@ class Extensions:
     names: list[tuple[int, str | IpAddress]] = field(default_factory=list)
     # The permitted and the excluded names.
     name_constraints: tuple[Subtrees, Subtrees] | None = None
-    # Each certificate policy is given as the contents of its OID. A mapping has the issuer's policy first.
+    # Each certificate policy is given as the contents of its OID.
     policies: list[bytes] = field(default_factory=list)
+    # Pairs of (issuerDomainPolicy, subjectDomainPolicy).
     policy_mappings: list[tuple[bytes, bytes]] = field(default_factory=list)
-    # How many more certificates may follow in a chain before each rule applies. A negative number means
-    # never.
+    # How many more certificates may follow in a chain before, respectively, a policy is required, policy
+    # mappings are forbidden, and anyPolicy stops matching other policies. A negative number means never.
     require_explicit_policy: int = -1
     inhibit_policy_mapping: int = -1
     inhibit_any_policy: int = -1
@@ -84,7 +87,7 @@ def parse_extensions(extensions: DerReader) -> Extensions:
         extension = extensions.enter()
         oid = extension.read_oid()
         is_critical = extension.is_at(der.BOOLEAN) and extension.read_boolean()
-        value = extension.enter(der.OCTET_STRING, f"extension {oid:.100}")
+        value = extension.enter(der.OCTET_STRING, what=f"extension {oid:.100}")
         if oid in seen:
             raise Malformed(f'x509: certificate contains duplicate extension with OID "{oid:.100}"')
         seen.add(oid)
@@ -106,7 +109,7 @@ def _ascii(contents: bytes, reader: DerReader) -> str:
 
 def _key_usage(parsed: Extensions, value: DerReader) -> None:
     bits, _padding_bits = value.read_bits()
-    # Keep the first nine of 16 bits.
+    # The nine flags are the highest bits of the first two bytes.
     parsed.key_usage = int.from_bytes(bits[:2].ljust(2, b"\0")) >> 7
 
 
@@ -137,10 +140,11 @@ def _alternative_names(parsed: Extensions, value: DerReader) -> None:
 def _name_constraints(parsed: Extensions, value: DerReader) -> None:
     fields = value.enter()
     permitted, excluded = (
-        fields.enter(tag) if fields.is_at(tag) else DerReader(b"", "")
+        fields.enter(tag) if fields.is_at(tag) else DerReader(b"", what="")
         for tag in (CONSTRUCTED, CONSTRUCTED + 1)
     )
-    if value or fields or not (permitted or excluded):
+    has_trailing_data = bool(value or fields)
+    if has_trailing_data or not (permitted or excluded):
         raise value.malformed()
     parsed.name_constraints = _subtrees(parsed, permitted), _subtrees(parsed, excluded)
 

@@ -1,16 +1,17 @@
 """Implements `orchestra up`, which runs a whole cluster on this machine, in the foreground, until Ctrl-C.
 
-It starts a child process for each master (control plane server) and each agent (node), applies the manifests
-of -f, and prints how to reach the applications. With --watch, it also builds an image from a folder of source
-code and runs it as a Deployment, and does so again whenever a file in the folder is saved. The work is done
-in `hosts/local`, by these classes:
+It starts a child process for each master (control plane server) and each agent (the daemon of a node, like
+the kubelet), applies the manifests of -f, and prints how to reach the applications. With --watch, it also
+builds an image from a folder of source code and runs it as a Deployment, and does so again whenever a file in
+the folder is saved. The work is done in `hosts/local`, by these classes:
 
 - `ResumableCluster` supervises the child processes.
 - `HAProxyProvider` downloads HAProxy, which serves Ingresses, if the machine has none.
-- `LocalhostIngresses` creates Ingresses with names such as `web.localhost` for web Services.
+- `LocalhostIngresses` creates Ingresses with names such as `web.localhost` for Services that serve HTTP.
 
-Once the cluster is up and idle, `up` "hibernates" to free its memory: it execs a small program that only
-waits. That program execs `up_resume.py` when there is work again, such as restarting a child that has exited.
+Python cannot unload modules. So to free memory once the cluster is up and idle, this process "hibernates": it
+saves its state and calls exec to become a small program that only waits. The children keep running. When one
+of them exits, or there is other work, a second exec starts `up_resume.py`, which continues from that state.
 
 A `Session` is one run of a command, with its options and its output. `progress.say` prints a line that stays,
 and `progress.show` prints one that the next line overwrites.
@@ -95,9 +96,9 @@ def _install_nft(session: Session) -> None:
 
     if os.geteuid():
         raise UsageError("only root can install packages: run this as root, or without --fix")
-    # Inspect this machine for its default purpose, which is to run a master and an agent. A finding is a
-    # problem, and its `fix` is the command that solves it.
-    for finding in missing_nft_findings(local_facts(MachinePurpose())):
+    # `local_facts` inspects this machine. A finding is a problem, and its `fix` the command that solves it.
+    as_master_and_agent = MachinePurpose()
+    for finding in missing_nft_findings(local_facts(as_master_and_agent)):
         if not finding.fix:
             raise OrchestraError(
                 "there is no apt-get, dnf or apk here: install the package nftables yourself"
@@ -139,12 +140,15 @@ def _load_manifests(session: Session) -> list[ApiObject] | None:
     from orchestra.cli.resources.custom import defined_kinds, resolve_custom_objects
     from orchestra.cli.resources.files import load, namespaces_first, set_namespaces
 
+    # With `custom`, objects of unknown kinds are loaded as dictionaries. The next step parses them with the
+    # CustomResourceDefinitions that are among the same manifests.
     loaded = load(session.options.filename, recursive=session.options.recursive, custom=True)
-    # Parse the custom objects with the CustomResourceDefinitions that are among the same manifests.
-    resolve_custom_objects(loaded, defined_kinds(loaded), "add its CustomResourceDefinition to the files")
+    resolve_custom_objects(
+        loaded, defined_kinds(loaded), remedy="add its CustomResourceDefinition to the files"
+    )
     session.warn_all((*loaded.warnings, *loaded.problems))
     settings = session.settings
-    # The current context's default namespace is ignored, because that context is for another cluster.
+    # Only the flag -n counts. The user's configured default namespace is meant for some other cluster.
     namespace = settings.namespace if settings.is_namespace_explicit else DEFAULT_NAMESPACE
     set_namespaces(loaded.objects, namespace, settings.is_namespace_explicit)
     return None if loaded.problems else namespaces_first(loaded.objects)
@@ -177,7 +181,7 @@ async def _run_cluster(session: Session, objects: Sequence[ApiObject], stop: asy
         ],
         # A temporary data directory is not removed if persistent volumes have data in it.
         keeps_volumes=True,
-        # With several masters, a load balancer (`up_balancer.py`) gives them one common port.
+        # With several masters, also start a load balancer that forwards one port to all of them.
         balanced=True,
         verbosity=options.v,
         report=progress.say,
@@ -189,12 +193,12 @@ async def _run_cluster(session: Session, objects: Sequence[ApiObject], stop: asy
             f"logs in {cluster.data_dir}"
         )
         shared_arguments = session, cluster, progress, haproxy
-        # This runs the two steps in turn, and returns when `stop` is set.
+        # Runs `_bring_up` and then `_maintain`. Setting `stop` cancels them.
         await keep_running(
             cluster,
             stop,
-            partial(_bring_up, *shared_arguments, objects),
-            partial(_maintain, *shared_arguments, stop),
+            bring_up=partial(_bring_up, *shared_arguments, objects),
+            then=partial(_maintain, *shared_arguments, stop),
         )
 
     # This starts the cluster's processes, runs `work`, stops them, prints the outcome and returns the exit
@@ -212,7 +216,7 @@ async def _bring_up(
     """Waits for the nodes, applies the objects, and prints the state of the cluster."""
     from orchestra.client import Client, Credentials
 
-    # A process of the user who runs the masters needs no credentials on this machine.
+    # Empty credentials suffice: a master trusts local processes that run as the same OS user as it does.
     async with Client(cluster.server, credentials=Credentials()) as client:
         await wait_for_nodes(client, cluster, progress.show)
         progress.say(await _describe_listeners(client, cluster))
@@ -221,11 +225,11 @@ async def _bring_up(
             # them with this cluster's CA certificate and credentials.
             from orchestra.cli.kubeconfig.renewal import KnownCluster, renew_entries, warn_of_stopped_cluster
 
-            known = KnownCluster(list(cluster.servers.values()))
-            await renew_entries(known, Credentials(), progress.say)
+            this_cluster = KnownCluster(masters=list(cluster.servers.values()))
+            await renew_entries(this_cluster, Credentials(), progress.say)
             # Warn if kubectl's current context is for another local cluster, which is not running.
-            warn_of_stopped_cluster(known, progress.say)
-        # Missing features of the nodes are reported first, because applications may fail for these reasons.
+            warn_of_stopped_cluster(this_cluster, progress.say)
+        # Report what the nodes lack, such as a pod network, before the applications can fail because of it.
         for text in await find_node_limitations(client, cluster.data_dir):
             progress.say(f"warning: {text}")
         localhost_ingresses = LocalhostIngresses(
@@ -258,6 +262,7 @@ async def _maintain(
             )
             work = _run_watched_folder(session, cluster, progress, client, localhost_ingresses)
         else:
+            # `began` is when this command started. Progress lines show the time since then.
             work = hibernate_when_idle(
                 cluster, haproxy, stop, began=progress.began, verbosity=session.options.v
             )
@@ -282,8 +287,12 @@ async def _run_watched_folder(
     folder = Path(session.options.watch).resolve()
     app = WatchedApp(folder, workload_name(folder.name), options.include, options.app_port)
     output = WatchCallbacks(
-        progress.say, session.write, lambda error: progress.say("\n".join(format_error(error)))
+        report=progress.say,
+        # Prints the output of the application's container.
+        write=session.write,
+        failed=lambda error: progress.say("\n".join(format_error(error))),
     )
+    # Returns a context manager that gives access to image registries.
     open_registries = partial(open_registry_access, session, progress.say, cluster.server, client)
     await WatchedFolder(app, cluster, client, open_registries, output).run(localhost_ingresses)
 
@@ -342,7 +351,7 @@ COMMANDS = (
             INSECURE,
             # Whether pods get addresses of their own, and whether traffic between nodes always uses VXLAN.
             NETWORK,
-            # With --images=ignore, containers run their commands from the node's files instead of an image.
+            # With --images=ignore, no image is pulled: a container runs a program installed on this machine.
             IMAGES,
             # The file with the mirrors and credentials of image registries.
             REGISTRIES,
@@ -362,6 +371,7 @@ COMMANDS = (
             BUILDER,
             INCLUDE,
             PYTHON,
+            # Whether pods get Linux namespaces. With "host" they do not, and with "auto" they do if possible.
             Flag("runtime", "How pods are isolated.", default="auto", choices=("auto", "host", "namespaces")),
         ),
         examples="""

@@ -1,9 +1,9 @@
 """Prints the chain of causes behind a problem, for `orchestra why` and `orchestra doctor`.
 
-The first command explains why an object is not healthy, and the second looks for problems in a whole cluster.
-The control plane's elected server (the leader) explains an object as a tree of "steps", such as Ingress,
-Service, pod and container. Each step has a state, a text, events and advice, and its `depth` in the tree. The
-steps contain no logs. Like the web dashboard, this module reads the logs itself, with the user's permissions.
+`why` explains why an object is not healthy, and `doctor` looks for problems in a whole cluster. The control
+plane's elected server (the leader) explains an object as a tree of "steps", such as Ingress, Service, pod and
+container. Each step has a state, a text, events and advice. Its `depth` in the tree is 0 for the object
+itself. The steps contain no logs: this module requests those separately, with the user's permissions.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from orchestra.pb import insight_v1_pb2 as pb
 _LOG_LINES: Final = 8
 _LOG_BYTES: Final = 4000
 _LOG_SECONDS: Final = 5.0
-# BAD needs intervention, BUSY is starting or rolling out, and FAILED is a failed pod.
+# BAD: a user has to fix something. BUSY: the object is starting or rolling out. FAILED: a pod has failed.
 _UNHEALTHY_STATES: Final = pb.BAD, pb.BUSY, pb.FAILED
 
 
@@ -41,7 +41,7 @@ class Diagnosis(NamedTuple):
     @property
     def is_unhealthy(self) -> bool:
         """Whether the explained object has a fault or is not ready yet."""
-        return any(step.state in _UNHEALTHY_STATES for step in self.steps if not step.depth)
+        return any(step.state in _UNHEALTHY_STATES for step in self.steps if step.depth == 0)
 
 
 def ref_of(obj: ApiObject) -> pb.Ref:
@@ -52,13 +52,16 @@ def ref_of(obj: ApiObject) -> pb.Ref:
 
 async def with_logs(session: Session, explanation: pb.Explanation) -> Diagnosis:
     """Adds the last lines of each container that an explanation points to."""
-    return Diagnosis(
-        explanation.steps, await session.gather(_log_of(session, item) for item in explanation.steps)
-    )
+    # `session.gather` runs the requests, and returns their results in order, like `asyncio.gather`.
+    logs = await session.gather(_log_of(session, step) for step in explanation.steps)
+    return Diagnosis(explanation.steps, logs)
 
 
 async def _log_of(session: Session, step: pb.Step) -> Log:
-    """Reads the log that `step.log` names: the container's "previous" or "current" one, or none for ""."""
+    """Reads the log of a step's container.
+
+    `step.log` is "current", "previous" (as in `kubectl logs --previous`), or "" if the step needs no log.
+    """
     if not step.log:
         return Log()
     problem = ""

@@ -1,8 +1,8 @@
 """Reads pip's requirements files for `packages.py`, which installs Python packages into a container image.
 
 It finds the local files that they refer to, such as wheels, so that a change of one invalidates the cached
-installation. `fingerprint` takes a list of file entries (a path in the image, the local path, and its `stat`
-result), and returns a value that changes whenever one of the files does.
+installation. `fingerprint` takes a list of `FileEntry`s, which hold the paths and `stat` results of files,
+and returns a value that changes whenever one of the files does.
 
 This module also re-encodes files that pip would misread, such as those that PowerShell has saved in UTF-16.
 """
@@ -21,7 +21,7 @@ from orchestra.images.building.text_files import is_plain, lines_of, write_lines
 from orchestra.images.workspace import BuildWorkspace
 
 # Matches the start of a line. Group 1 is the option, if any. Group 2 is the first word after it, which may be
-# a path. It excludes a leading `file://` and, in a line without an option, a leading `name @`.
+# a path. It excludes a leading `file://`, and the `name @` of a requirement such as `name @ ./name.whl`.
 _LINE: Final = re.compile(r"\s*(--[\w-]+|-\w)?[\s=]*(?(1)|(?:[^\s#]+\s*@\s*)?)(?:file:(?://)?)?([^\s;#\[]+)")
 _INCLUDES: Final = ("-r", "--requirement", "-c", "--constraint")
 _LINKS: Final = ("-f", "--find-links")
@@ -53,12 +53,13 @@ def inputs_of(file: Path, start: Path, seen: set[Path]) -> Iterator[object]:
         if option in _INCLUDES and os.path.isfile(path):
             yield from inputs_of(path, start, seen)
         elif option in _LINKS and os.path.isdir(path):
-            # List all files in the folder. They are not copied into the image, so their path there is "".
-            found_there = entries_of(path, "", ignores=False)
+            # List all files in the folder, even those that an ignore file excludes from images. `target`
+            # would be their folder in the image, but they are not copied there.
+            found_there = entries_of(path, target="", ignores=False)
             yield fingerprint([each for each in found_there if each.name.endswith((".whl", ".gz", ".zip"))])
         elif os.path.isfile(path):
-            # `executable_entry` is just a way to get one file's entry. The file need not be executable.
-            yield fingerprint([executable_entry("", path)])
+            # `executable_entry` makes a FileEntry, and marks it as executable, which does not matter here.
+            yield fingerprint([executable_entry(name="", source=path)])
 
 
 def for_pip(file: Path, workspace: BuildWorkspace, ancestors: frozenset[Path] = frozenset()) -> Path:

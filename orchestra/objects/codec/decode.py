@@ -4,11 +4,13 @@ The REST API and the manifest loader use it. It does not stop at the first probl
 each with its path and often with a hint for the user. A `Schema` (see `schema.py`) describes the JSON fields
 of a message type, and a `Shape` is the JSON form of one value. `describe_value` describes a value for an
 error message, as in `5 (a number)`. A path consists of field names, list indexes and `MapKey`s, which are
-printed in brackets, as in `labels[app]`. TYPE_INVALID and UNKNOWN are the reason codes of problems.
+printed in brackets, as in `labels[app]`. A problem's `reason` is UNKNOWN for an unknown field, and
+TYPE_INVALID for a bad value.
 
-A `Field` has a `schema` only if its value, or each of its items, is a nested object. It is `sensitive` if its
-values are secret. It has an `inline_path` if protobuf keeps it in a sub-message that JSON flattens into the
-parent, like an embedded Go struct. `Field.holder` returns that sub-message.
+`Field.schema` is the Schema of the field's nested object, or of the objects in its list or map. For other
+fields it is None. A field is `sensitive` if its values are secret. It has an `inline_path` if protobuf keeps
+it in a sub-message that JSON flattens into the parent, like an embedded Go struct. `Field.holder` returns
+that sub-message.
 """
 
 from base64 import b64decode
@@ -45,11 +47,11 @@ _SURROGATE_ERROR = "expected a string of Unicode characters, got half of a surro
 # After this many problems, unknown fields get no "did you mean": looking for similar names takes time.
 SUGGESTIONS_MAX = 100
 
-# Like json.dumps, but in a worker thread it lets other threads run while it writes a large value.
+# Like json.dumps. But in a worker thread, it does not hold the GIL for the whole of a large value.
 _dumps = large_json.encoder(allow_nan=False, check_circular=False)
 # A table for str.translate that deletes line breaks.
 _LINE_ENDS = dict.fromkeys(map(ord, "\r\n"))
-# The JSON values that replace a null in a map, and a null in a list.
+# The zero values that a null stands for, by shape: as a value in a map, and as an item of a list.
 _ZEROS: dict[Shape, str] = {Shape.STRING: "", Shape.BYTES: "", Shape.QUANTITY: "0"}
 _ITEM_ZEROS: dict[Shape, object] = {**_ZEROS, Shape.INT32: 0, Shape.INT64: 0, Shape.OBJECT: {}}
 
@@ -74,14 +76,14 @@ def decode(message_type: type[M], data: Any, *, strict: bool = True, null_items:
     message = message_type()
     decoder = _Decoder(strict, null_items)
     if not isinstance(data, dict):
-        decoder.report_wrong_type(None, "an object", data)
+        decoder.report_wrong_type(path=None, expected="an object", value=data)
     else:
         schema = schema_of(message_type)
         # The message type CustomObject holds the objects of all CustomResourceDefinitions.
         if schema.is_custom:
             decoder.fill_custom(schema, message, data)
         else:
-            decoder.fill(schema, message, data, None)
+            decoder.fill(schema, message, data, path=None)
     return Decoded(message, tuple(decoder.problems))
 
 
@@ -93,7 +95,7 @@ def from_json(
     return decoded.message, [problem.violation(path) for problem in decoded.problems]
 
 
-# A StatefulSet's volumeClaimTemplates are whole objects, so they may have these fields, which are ignored.
+# Manifests often have `apiVersion` and `kind` in a StatefulSet's volumeClaimTemplates. They are ignored.
 _CLAIM_TYPE_FIELDS = (("PersistentVolumeClaim", "apiVersion"), ("PersistentVolumeClaim", "kind"))
 
 
@@ -120,10 +122,10 @@ class _Decoder:
 
     def fill(self, schema: Schema, message: Any, data: dict[Any, Any], path: _PathLink) -> None:
         fields = schema.by_name
-        # The Python type of each field that takes a JSON value without conversion, by the field's name.
+        # Maps the names of string, integer and boolean fields to `str`, `int` or `bool`.
         scalars = schema.scalars
         for key, value in data.items():
-            # The fast path for a string, an integer or a boolean that needs no conversion.
+            # The fast path: the value has that very type, and can be assigned as it is.
             if type(value) is scalars.get(key):
                 try:
                     setattr(message, key, value)
@@ -155,11 +157,12 @@ class _Decoder:
         """Fills a CustomObject, which keeps all fields except apiVersion, kind and metadata as JSON text."""
         # ENVELOPE has the names of those three fields.
         envelope = {name: data[name] for name in ENVELOPE if name in data}
-        self.fill(schema, message, envelope, None)
+        self.fill(schema, message, envelope, path=None)
         try:
+            # `encoded_content` returns the JSON text of all the other fields.
             message.content = encoded_content(data)
         except BadRequest as error:
-            self.add(None, error.message)
+            self.add(path=None, message=error.message)
 
     def redact(self, first: int, value: Any) -> None:
         """Removes secret values from `problems[first:]`. `value` is the value of the whole field."""
@@ -167,6 +170,7 @@ class _Decoder:
             problem = self.problems[index]
             key = problem.path[-1]
             wrong = value.get(key) if isinstance(key, MapKey) and isinstance(value, dict) else value
+            # This shortens `got 5 (a number)` to `got a number`.
             message = without_value(problem.message, wrong)
             self.problems[index] = FieldProblem(problem.path, message, problem.reason, sensitive=True)
 
@@ -229,7 +233,7 @@ class _Decoder:
                 continue
             item_path = (path, MapKey(key))
             if item is None:
-                # As Go does: a null in a map is the zero value, so that `note:` is an empty string.
+                # As in Go, a null in a map is the zero value. So a YAML label without a value is "".
                 item = _ZEROS.get(field.shape)
             try:
                 if field.shape in _MESSAGE_SHAPES:
@@ -283,7 +287,7 @@ def _read_string(value: Any, _field: Field) -> str:
 
 
 def _to_int(value: Any) -> Any:
-    """Converts a whole float to an integer, because Helm writes 1e+06. Other values stay as they are."""
+    """Converts a whole float to an integer, and returns others as they are. Helm renders 1000000 as 1e+06."""
     return int(value) if isinstance(value, float) and value.is_integer() else value
 
 
@@ -366,7 +370,7 @@ def _parsed_time(value: Any) -> tuple[int, int]:
 
 
 def _write_time(message: Any, value: Any) -> None:
-    # A null gets here only as a value in a map, where it stands for Go's zero time.
+    # A null stands for Go's zero time, and leaves the message empty.
     if value is not None:
         message.seconds = _parsed_time(value)[0]
 

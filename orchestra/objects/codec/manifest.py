@@ -1,8 +1,8 @@
 """Encodes and decodes whole manifests: an object's JSON with its apiVersion and kind.
 
-Decoding finds the built-in kind by those two fields. They may also name a view, which is another API version
-of a stored kind, such as `autoscaling/v1` for HorizontalPodAutoscalers. A view's `stored` is the kind in the
-version that the database holds, and `to_stored` converts an object to that.
+Decoding finds the built-in kind by those two fields. Each kind is stored in one API version. Any other
+version that is served is called a "view", such as `autoscaling/v1` for HorizontalPodAutoscalers. A view's
+attribute `stored` is the kind that it belongs to, and `to_stored` converts an object to the stored version.
 
 A `FieldProblem` locates an error by a tuple of keys and indexes. A `Violation` is the form for API errors,
 like Kubernetes' StatusCause, with a path such as `spec.containers[0]`.
@@ -37,7 +37,7 @@ _NOT_STORED: dict[type[Message], tuple[str, str]] = {
 
 
 def type_meta(message_type: type[Message]) -> tuple[str, str] | None:
-    """Returns the apiVersion and kind of a message type, or None if it is only a part of objects."""
+    """Returns the apiVersion and kind of a message type, or None for a nested type such as PodSpec."""
     kind = kinds.kind_of_message(message_type) or view_of_message(message_type)
     return (kind.api_version, kind.kind) if kind is not None else _NOT_STORED.get(message_type)
 
@@ -48,7 +48,7 @@ def to_manifest(obj: Message, *, fill_required: bool = True) -> dict[str, Any]:
     With `fill_required`, required fields that are unset are written with their zero values.
     """
     body = to_json(obj, fill_required=fill_required)
-    # All custom resources share one message type, so each such object holds its own apiVersion and kind.
+    # All custom resources share one message type (`is_custom`), so each holds its own apiVersion and kind.
     custom: Any = obj
     type_names = (custom.apiVersion, custom.kind) if schema_of(type(obj)).is_custom else type_meta(type(obj))
     if type_names is None:

@@ -41,7 +41,7 @@ def hostname_of(pod: core.Pod, domain: str) -> str:
     """Returns what `hostname` prints in the pod.
 
     That is the hostnameOverride, or the full name with setHostnameAsFQDN. If the pod asks for neither, or
-    the name is invalid, it is the short name.
+    the requested name fails `is_hostname`, it is the short name.
     """
     requested = pod.spec.hostnameOverride or (
         qualified_hostname(pod, domain) if pod.spec.setHostnameAsFQDN else ""

@@ -1,8 +1,8 @@
 """Adds the `default` values of a custom resource's schema to an object. `schema.py` calls it.
 
 A `node` is the compiled schema of a value. Its `map_values` is the schema in `additionalProperties`, and its
-`has_defaults` is whether any of its descendants has a default. The "weight" of a default is about the number
-of JSON values in it (see `values.weight`).
+`has_defaults` is whether any of its descendants has a default. The "weight" of a default measures its size:
+one for each JSON value in it, plus one for every 32 characters of text.
 """
 
 from typing import Any, Final
@@ -34,7 +34,7 @@ class Defaulter:
         if type(value) is dict:
             # The name and schema of each property that has a default, or has a descendant with one.
             defaulted = node.properties_with_defaults
-            # Scanning many properties takes time even if it adds nothing.
+            # Scanning many properties takes time even if it adds nothing, so charge one for every eight.
             if len(defaulted) > 64:
                 self._spend(len(defaulted) // 8)
             for key, child in defaulted:
@@ -61,7 +61,7 @@ class Defaulter:
     def _copy_default(self, node: SchemaNode) -> Any:
         self.added_weight += node.default_weight
         self._spend(node.default_weight)
-        # `normalized` returns a deep copy.
+        # `normalized` returns a deep copy, with numbers as Kubernetes stores them: 1.0 becomes 1.
         return normalized(node.default)
 
     def _spend(self, amount: int) -> None:

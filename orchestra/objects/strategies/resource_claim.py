@@ -1,8 +1,8 @@
 """The API strategy for ResourceClaim: its rules for writes, and how it is printed.
 
 A ResourceClaim is a request for devices, which pods refer to in spec.resourceClaims (dynamic resource
-allocation). The base class in `strategy.py` documents each attribute and hook of a strategy, and its function
-`strategy_of` finds this module's `STRATEGY` by that name.
+allocation). The base class in `strategy.py` documents each attribute and hook of a strategy. That module also
+imports this one on demand, and reads the variable `STRATEGY`.
 """
 
 from orchestra.objects.defaults import set_device_claim_defaults
@@ -34,7 +34,7 @@ class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
     Source: Kubernetes' ValidateResourceClaim and ValidateResourceClaimStatusUpdate.
     """
 
-    # A write of the `status` subresource through the REST API updates no field of the metadata.
+    # When a REST client writes the `status` subresource, its changes to the metadata are ignored.
     metadata_writable_via_status = ()
     # The server does not maintain metadata.generation.
     has_generation = False
@@ -47,7 +47,7 @@ class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
     def validate(self, errors: FieldErrors, obj: resource.ResourceClaim) -> None:
         from orchestra.objects.validation.devices import validate_claim_spec
 
-        validate_claim_spec(errors, obj.spec, "spec")
+        validate_claim_spec(errors, obj.spec, path="spec")
 
     def validate_update(
         self, errors: FieldErrors, new: resource.ResourceClaim, old: resource.ResourceClaim

@@ -13,8 +13,11 @@ def reached_by_majority(configuration: Configuration, reached: Mapping[int, int]
     """Returns the highest value that a majority of the voters has reached or exceeded.
 
     `reached` maps member ids to values, and a missing member counts as 0. For the commit index, the values
-    are log indexes. For reads, they are the numbers of the last heartbeat round that each member has
-    answered: before it serves a read, a leader needs answers from a majority to confirm that it still leads.
+    are log indexes.
+
+    Before it serves a read, a leader confirms that it still leads, by sending numbered heartbeats that a
+    majority has to answer. In that case, each value is the highest number that the member has answered.
+
     Source: paper §5.3 (commit), §6 (joint consensus).
     """
     index = _reached_by_majority_of(configuration.voters, reached)

@@ -1,18 +1,20 @@
 """Member: one replica of the cluster's key-value store, alone or in a Raft group. Each master opens one.
 
-A master is a control-plane process, and the store has the data model of etcd. A write is answered when a
+A master is a control plane server, and the store has the data model of etcd. A write is answered when a
 majority has stored it and this member has applied it. This module assembles the parts:
 
 - The "core" is the Raft algorithm without I/O. Its `commit` is the commit index, and its `durable` the index
   of the last entry on disk. On the leader, `progress()` has each follower's id (`node`) and match index.
 - The "driver" is the loop that does the core's I/O. It also advances the core's clock in "ticks".
 - The "machine" is the key-value state machine to which committed entries are applied.
-- `ReplicatedLog` holds the requests that wait: writes (`proposals`), `reads`, and requests that only the
+- `ReplicatedLog` tracks the unanswered requests: writes (`proposals`), `reads`, and `pb.Ask`s, which only the
   leader can answer (`leader`). Its `read_barrier` waits until all writes answered so far are applied here.
+- `Reconfiguration` carries out membership changes on the leader.
 - `MemberLinks` keeps the transport connected to all members.
-- `MemberTasks` runs the background tasks, or watches those started elsewhere, and reports the first failure.
-- `MemberElection` (`self.election`) is not Raft's election. It makes the Raft leader's master the one that
-  runs the scheduler and the controllers, by writing that master's name and address to a key of the store.
+- `MemberTasks` calls `_fail` if a background task crashes. The other parts register their tasks with `watch`.
+- `MemberElection` (`self.election`) chooses the master that runs the scheduler and the controllers. When this
+  member has become the Raft leader, it writes its master's name and address to the store's "leader key".
+  `election.update` rereads that key and the Raft leader. `election.notify` only wakes the election's waiters.
 
 A "mark" names the last log entry that a snapshot includes. A "working leader" is a leader that has applied an
 entry of its own term, and so all earlier ones. "Housekeeping" is the work that only a working leader does:
@@ -107,16 +109,17 @@ class Member:
         self._id = own_id = int(directory.identity.member_id, 16)
         # The address of this master's API. `MemberElection` writes it to the store when this member leads.
         self.api_address = ""
-        # Set once this member has become a working leader, or its disk is full so that it can only read.
+        # `open` waits for this in a cluster with one voter. It is set when this member becomes a working
+        # leader. It is also set if the disk is full: that may prevent writes, but reads are still served.
         self._serving = asyncio.Event()
         self._closed = False
         self._time = asyncio.get_running_loop().time
         # Tracks whether this member can serve requests. `contact.problem` is "" while it can, and otherwise
         # says that it is cut off from its leader or far behind it.
         self.contact = GroupContact()
-        # Resets a watchdog for the event loop. It is called with the term and the leader's id at each
-        # heartbeat interval, and with zeros at a stop. The master sets it to `GrpcTransport.report_on_time`.
-        # If the loop is blocked, a thread then tells the peers that this member is alive, to avoid elections.
+        # A watchdog for the event loop, which the master installs. It is called with (term, leader's id) at
+        # each heartbeat interval, and with (0, 0) to turn it off. If a call is overdue, the loop is blocked.
+        # A thread then tells the peers that this member is still alive, so that they start no election.
         self.report_on_time: Callable[[int, int], None] = lambda term, leader: None
         self._heartbeat_ticks = settings.heartbeat_ticks
         self._tick_count = 0
@@ -157,8 +160,8 @@ class Member:
             links,
             settings,
             files.log_io,
-            self,
-            self._tasks.watch,
+            events=self,
+            watch=self._tasks.watch,
         )
         self._reconfiguration = Reconfiguration(self._driver, settings)
         self._leader_service = LeaderService(
@@ -204,8 +207,8 @@ class Member:
     ) -> Self:
         """Opens the data directory and starts the member.
 
-        The only voter of a cluster is ready to serve when this returns. `bootstrap` gives the identity and
-        the initial members for a new data directory; None creates a cluster of one member.
+        If this member is the only voter, it is ready to serve when this returns. `bootstrap` gives the
+        identity and the initial members for a new data directory; None creates a cluster of one member.
         Raises: StorageError, which names the file and what to do.
         """
         settings = settings or MemberSettings()
@@ -227,7 +230,7 @@ class Member:
             snapshot=directory.mark.index,
             log=len(directory.entries),
         )
-        # The core has its own list now. This one would keep the entries in memory forever.
+        # The core has copied the list of entries. `directory.entries` would keep them in memory forever.
         directory.entries.clear()
         return member
 
@@ -330,7 +333,8 @@ class Member:
 
     def lagging_followers(self) -> Mapping[int, MemberCondition]:
         """Returns the responsive followers that have a slow disk or are far behind. Only the leader knows."""
-        # By the id of each follower with a slow disk, the seconds that a write of its log has taken.
+        # The seconds of the slowest recent log write, by the id of each follower that has a slow disk. The
+        # transferrer, which hands the leadership to other members, collects these reports.
         slow_disks = self._driver.leader_transferrer.slow_disks
         conditions: dict[int, MemberCondition] = {}
         for follower in self.core.progress():
@@ -359,6 +363,7 @@ class Member:
             applied_index=self.machine.applied_index,
             is_learner=self._id in core.configuration.learners,
             errors=tuple(errors),
+            # The size of the newest snapshot and the log after it.
             state_bytes=self._files.directory.snapshot_bytes + self.snapshots.log_bytes,
         )
 
@@ -367,7 +372,8 @@ class Member:
     async def propose_once(self, command: bytes) -> CommandResult:
         """Proposes a command as the leader. If the leader changes, it is not resent to the new one.
 
-        `MemberElection` uses it to write the key that names this master as the leader in this term.
+        `MemberElection` writes the leader key with it. Resent, that write could name a master that no longer
+        leads.
         """
         return await self._requests.propose_once(command)
 
@@ -402,9 +408,9 @@ class Member:
         await self._requests.leader.ask(pb.Ask(move_leader=to))
 
     def set_cold(self, cold: bool) -> None:
-        """Sets whether this master's informer caches are still empty or loading ("cold").
+        """Sets whether this master is "cold": its informer caches are not yet filled for the controllers.
 
-        While they are, other members should be elected first.
+        A cold member waits longer to start a Raft election, so that a master that is ready tends to win.
         """
         self._driver.core.set_cold(cold)
 
@@ -415,7 +421,7 @@ class Member:
         """
         self.api_address = api_address
         self.election.notify()
-        backoff = Backoff(100, 2000, rng=self._rng)
+        backoff = Backoff(initial_ms=100, limit_ms=2000, rng=self._rng)
         while True:
             stored = next((each for each in self.membership() if each.id == self._id), None)
             wanted = replace(
@@ -423,8 +429,8 @@ class Member:
                 name=self.name,
                 api_address=api_address,
                 etcd_address=etcd_address,
-                # This records that the member has run and so may have voted. From then on, its master refuses
-                # to rejoin with an empty data directory, in which those votes would be missing.
+                # This records that the member has run, and so may have voted. A master of this name then
+                # refuses to start with an empty data directory, because it could vote twice in one term.
                 started=True,
             )
             if stored == wanted:
@@ -455,15 +461,19 @@ class Member:
         if self._driver.writer.is_blocked:
             # The disk is full, but this member can still serve reads.
             self._serving.set()
-        if self._role_tracker.update():
+        has_term_role_or_leader_changed = self._role_tracker.update()
+        if has_term_role_or_leader_changed:
             self.report_on_time(self.core.term, self.core.leader)
+            # Wake the membership changes that are waiting, which fail if this member no longer leads.
             self._reconfiguration.notify()
             self.election.update()
 
     def on_applied(self, entries: Sequence[Entry]) -> None:
         """Wakes the tasks that wait for applied entries, and starts a compaction or a snapshot if due."""
-        if self._role_tracker.start_housekeeping_if_due():
+        has_become_working_leader = self._role_tracker.start_housekeeping_if_due()
+        if has_become_working_leader:
             self._serving.set()
+            # Wake the task that writes the leader key.
             self.election.notify()
         if self.contact.problem:
             self._update_contact()
@@ -553,7 +563,8 @@ class Member:
         self._requests.fail(reason)
         self.store.fail(reason)
         await self._transport.close()
-        await self._files.close(self._driver.abort_snapshot)
+        # `abort_snapshot` deletes a snapshot that was only partly received from the leader.
+        await self._files.close(cleanup=self._driver.abort_snapshot)
 
     async def __aenter__(self) -> Self:
         return self

@@ -1,10 +1,12 @@
 """The node's copy of its NetworkPolicies, and the matching of pods against them. It does no I/O.
 
 The control plane resolves each peer selector of a rule into a *group*: an id and the addresses of the
-selected pods. It sends a node the policies that select the node's pods, and their groups. Each update is an
-`agent.Order`, whose `object.policy` is a serialized `wire.Piece`: a policy, a whole group, or some members of
-a group (see policies_v1.proto). If the order's `removed` is set, that piece is to be deleted. `enforcer.py`
-passes the updates to `PolicyCatalog.apply`.
+selected pods. It sends a node the policies that select the node's pods, and their groups. `enforcer.py`
+passes these updates to `PolicyCatalog.apply`.
+
+`agent.Order` is the protobuf message for one update from the control plane to a node. Its bytes field
+`object.policy` holds another message, `wire.Piece`, with a policy, a whole group, or some members of a group
+(see policies_v1.proto). If the order's `removed` is set, the node deletes what the piece contains.
 
 A *target group* is a group whose members have a protocol and a port as well as an address. Egress rules use
 it for named ports, whose numbers differ between the destination pods.
@@ -32,8 +34,11 @@ Ports = frozenset[tuple[int, int, int]]
 # Stands for every port, and also for the protocols that have no ports.
 ALL_TRAFFIC: Final[Ports] = frozenset({(0, 0, 0)})
 
-# A set of addresses that a rule can name. It is ANY_PEER; a group's id; the ipBlocks of a rule, as the text
-# "FIRST-LAST,FIRST-LAST"; or (id, protocol, port) for the members of a target group that have this port.
+# A set of addresses that a rule allows traffic from or to. It is one of:
+# - ANY_PEER, for all addresses;
+# - a group's id;
+# - the ipBlocks of a rule as address ranges, such as "10.0.0.0-10.0.0.255,10.2.0.0-10.2.0.255";
+# - (id, protocol, port), for the members of a target group that have this port.
 Peer = str | tuple[str, str, int]
 ANY_PEER: Final = ""
 
@@ -75,7 +80,7 @@ class CompiledPolicy:
 
 
 class PodPolicies(NamedTuple):
-    """Everything that determines a pod's allowed traffic. `model.py` uses it as a key to cache the result."""
+    """Everything that determines a pod's allowed traffic. It is hashable, so it can be a key of a cache."""
 
     # The policies that select the pod. It is never empty.
     policies: frozenset[CompiledPolicy]
@@ -100,7 +105,7 @@ class PolicyCatalog:
         self._selected = lru_cache(256)(self._select)
         # The members of each group, by its id.
         self._groups: dict[str, set[_Member]] = {}
-        # The inverse of `_groups`: the peers that each address belongs to. No set is empty.
+        # The inverse of `_groups`: for each address, the groups that contain it, as Peers. No set is empty.
         self._peers: dict[str, set[Peer]] = {}
         # The addresses whose entry in `_peers` may have changed since the last `take_peers`.
         self._changed_addresses: set[str] = set()
@@ -128,7 +133,7 @@ class PolicyCatalog:
         return frozenset().union(*(self._by_selector[key] for key in keys))
 
     def take_peers(self, *, everything: bool) -> dict[str, frozenset[Peer]]:
-        """Returns the peers that each address belongs to, and resets the tracking of changes.
+        """Returns the groups (as Peers) that contain each address, and resets the tracking of changes.
 
         Without `everything`, it returns only the changed addresses, with an empty set for a removed one.
         """
@@ -166,7 +171,7 @@ class PolicyCatalog:
             self._set_group(group, None)
 
     def dump(self) -> bytes:
-        """Encodes everything as an Orders message, whose entries `apply` takes after a restart."""
+        """Serializes the catalog for the disk, as a list of Orders from which `apply` can restore it."""
         message = agent.Orders()
         for name, members in sorted(self._groups.items()):
             piece = wire.Piece(group=wire.Group(id=name))
@@ -190,7 +195,7 @@ class PolicyCatalog:
             self._policies[name] = new
             key = new.namespace, new.selector
             if key not in self._by_selector:
-                self._index.add(key, *key)
+                self._index.add(key, new.namespace, new.selector)
             self._by_selector.setdefault(key, set()).add(new)
 
     def _set_group(self, group: str, members: set[_Member] | None) -> None:

@@ -1,9 +1,9 @@
 """Reads the cumulative counters of the node, its pods and their containers, when a master requests them.
 
-`metering.py` calls `read_counters`. The masters (the control plane servers) turn the result into the
-kubelet's monitoring endpoints, such as /stats/summary and /metrics/cadvisor. Each `Counters` message
-describes the node, a pod, a container or a network interface; metrics_v1.proto defines the keys of its
-values. A value that this machine does not count is left out.
+This runs in the node agent, Orchestra's kubelet, where `metering.py` calls `read_counters`. The masters (the
+control plane servers) turn the result into the kubelet's monitoring endpoints, such as /stats/summary and
+/metrics/cadvisor. Each `Counters` message describes the node, a pod, a container or a network interface;
+metrics_v1.proto defines the keys of its values. A value that the kernel does not provide is left out.
 
 A *worker* is the object that runs one pod on this node. `WorkerContext` has what all workers share, such as
 the container runtime. `read` returns the text of a file, or "" if the file cannot be read.
@@ -32,8 +32,8 @@ from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.files.disk_use import disk_use
 
 _TICK_NS: Final = NS_PER_SECOND // os.sysconf("SC_CLK_TCK")
-# For each file of a cgroup: its fields, each with its key in `Counters.values` and the factor to that key's
-# unit. The field "" stands for a file that has only a number.
+# For each file of a cgroup: {field in the file: (key in `Counters.values`, multiplier)}. The multiplier
+# converts the unit, such as microseconds to nanoseconds. The field "" is for a file that has only a number.
 _PERIODS: Final = {"nr_periods": ("periods", 1), "nr_throttled": ("throttled_periods", 1)}
 _CGROUP_V2_FIELDS: Final = {
     "cpu.stat": {
@@ -85,7 +85,7 @@ async def read_counters(
 
     `detail` TOTALS gives the node's counters, and the CPU time, memory and number of processes of each pod
     and container. COUNTERS adds the cgroups' statistics, disk usage and network interfaces. SUMMARY also adds
-    the system containers and the pods' ephemeral storage.
+    the pods' ephemeral storage, and the `systemContainers` of /stats/summary: kubelet, runtime and pods.
     """
     is_brief = detail == TOTALS
     # The usage of each running container by the runtime's name for it, and of each pod by its uid.
@@ -100,13 +100,15 @@ async def read_counters(
         uid = worker.uid
         # The usage of each of the pod's running containers.
         parts = []
-        # The pod's manifest with the allocated resources, which differ from the desired ones during a resize.
+        # The pod with the requests and limits that this node has granted. They differ from those in the API
+        # while an in-place resize is pending.
         allocated = worker.resizer.allocated()
         for state in worker.state.containers:
             # `state.plan` has the container's settings from the manifest.
             name = state.plan.name
             # 1 for the container's first start, and one more for each restart.
             run = state.run
+            # The container runtime's name for this run of the container.
             runtime_name = worker.runner.name(name, run)
             if (used := usage.get(runtime_name)) is not None:
                 parts.append(used)
@@ -125,8 +127,9 @@ async def read_counters(
         found.append(Counters(uid=uid, values=_totals(*([usage[uid]] if uid in usage else parts))))
         found[-1].namespace = allocated.metadata.namespace
         found[-1].name = allocated.metadata.name
-        # `limits_of_pod` requires a process limit (0 is none), but only its memory limit is used here.
-        _add_available(found[-1], limits_of_pod(allocated, pids=0).memory)
+        # `pids` is a required argument that does not affect the memory limit.
+        memory_limit = limits_of_pod(allocated, pids=0).memory
+        _add_available(found[-1], memory_limit)
         details.append((found[-1], uid, {}))
         directories.append((found[-1], worker.directory))
         if worker.network.has_own_namespace and not is_brief:
@@ -139,7 +142,7 @@ async def read_counters(
         found += await _system_containers(context, found[0])
         await asyncio.to_thread(_add_ephemeral_storage, directories)
     if not is_brief:
-        found += interface_counters("", read(NET_DEV_PATH))
+        found += interface_counters(uid="", text=read(NET_DEV_PATH))
         await asyncio.to_thread(_add_details, details, await context.runtime.cgroup_folders())
     if detail == SUMMARY:
         found.append(_all_pods([counters for counters, _ in directories], found[0]))
@@ -147,7 +150,7 @@ async def read_counters(
 
 
 async def _system_containers(context: WorkerContext, node: Counters) -> list[Counters]:
-    """Returns the counters of the agent and of its container runtime, under the kubelet's names."""
+    """Returns the system containers `kubelet` (the node agent's process) and `runtime`."""
     found = []
     for name, pid in (("kubelet", os.getpid()), ("runtime", await context.runtime.process_id())):
         if text := read(f"/proc/{pid}/stat"):
@@ -252,7 +255,8 @@ def _add_details(
 ) -> None:
     """Adds the cgroups' statistics and the folders' disk usage to the counters. It blocks.
 
-    `cgroup_folders` has the agent's top cgroup for each v1 controller, or under the key "" for cgroup v2.
+    `cgroup_folders` has the directory of the cgroup that contains all pods' cgroups. With cgroup v1 there is
+    one for each controller, such as "memory". With v2 there is only one, under the key "".
     """
     for counters, group, folders in details:
         for file, fields in (_CGROUP_V2_FIELDS if "" in cgroup_folders else _CGROUP_V1_FIELDS).items():
@@ -264,8 +268,8 @@ def _add_details(
                 if field in fields:
                     key, factor = fields[field]
                     counters.values[key] = int(number) * factor
-        # Without a cgroup memory controller, the loop above finds neither of these values. Clients of
-        # /stats/summary expect them, so they default to the working set, which the runtime always reports.
+        # Clients of /stats/summary expect these two values, but only a cgroup memory controller provides
+        # them. Without one, use the working set, which the container runtime always reports.
         for key in ("usage_bytes", "rss_bytes"):
             counters.values.setdefault(key, counters.values["working_set_bytes"])
         for name, folder in folders.items():

@@ -1,4 +1,7 @@
-"""Walks the files of a volume safely while its containers may change them, to apply an fsGroup or a quota."""
+"""Walks the files of a volume safely while its containers may change them.
+
+It is used to give each file the pod's fsGroup, or the project id of an XFS or ext4 disk quota.
+"""
 
 import os
 import stat
@@ -7,7 +10,7 @@ from pathlib import Path
 
 from orchestra_agent.volumes.failures import VolumeFailure
 
-# Each level keeps a file descriptor open.
+# The depth is limited because the walk keeps a file descriptor open for each level of directories.
 _DEPTH_MAX = 256
 
 

@@ -1,9 +1,9 @@
 """The load balancer controller: assigns IP addresses to Services of type LoadBalancer.
 
-The addresses come from the *pool* that the masters' flag `--load-balancer-pool` sets, and that is stored in
-an annotation of the default ServiceCIDR. The nodes' agents announce them on the local network. An address is
-allocated exactly as long as a Service has it in its status, so no address can leak. A Service *needs* a pool
-address if it has the type LoadBalancer and no loadBalancerClass.
+Unlike Kubernetes, Orchestra needs no cloud provider for this. The addresses come from a *pool*, which is set
+by the control plane's flag `--load-balancer-pool` and stored in an annotation of the default ServiceCIDR. An
+address is allocated exactly as long as a Service has it in its status, so no address can leak. A Service
+*needs* a pool address if it has the type LoadBalancer and no loadBalancerClass.
 
 When the pool changes, its previous ranges are stored as the *former pool*, in the annotation FORMER_POOL,
 until all Services have been moved out of them. A Service with a *foreign* address, which is outside both
@@ -40,8 +40,8 @@ from orchestra.pb import core, networking
 _BY_ADDRESS = "external address"
 # The index of Services by their spec.loadBalancerIP.
 _BY_REQUESTED_ADDRESS = "requested address"
-# The key of the default ServiceCIDR, whose name is KUBERNETES. It is also the queue key for removing the
-# former pool, and cannot collide with the key of a Service, because its namespace is empty.
+# The (namespace, name) of the default ServiceCIDR, which is named "kubernetes". It is also the queue key for
+# removing the former pool, and cannot collide with the key of a Service, because its namespace is empty.
 _POOL_KEY = ("", KUBERNETES)
 _NO_POOL = "The cluster has no addresses for load balancers: start a master with --load-balancer-pool"
 
@@ -76,6 +76,7 @@ class LoadBalancersReconciler:
         self._nodes = context.informers.of(NODE)
         self._ip_addresses = context.informers.of(IP_ADDRESS)
         self._cidrs = context.informers.of(SERVICE_CIDR)
+        # The controller's workers start once these caches are synced.
         self.informers = (self._services, self._nodes, self._ip_addresses, self._cidrs)
         # The ranges of the pool and of the former pool, each as its first and its last address.
         self._spans: list[Span] = []
@@ -142,7 +143,7 @@ class LoadBalancersReconciler:
         """Describes the other object that uses an address. Returns "" if the Service may have the address.
 
         A Service that already has the address loses it only to another Service that also has it in its
-        status. Of these two, the Service with the lower resourceVersion keeps it.
+        status. That conflict is won by the Service that was written earlier (the lower resourceVersion).
         """
         text = str(address)
         has_address = address in ingress_addresses(service)
@@ -159,7 +160,7 @@ class LoadBalancersReconciler:
             return f"service {'/'.join(reserved_for)}"
         if nodes := self._nodes.by_index(_BY_ADDRESS, text):
             return f"node {name_of(nodes[0])}"
-        return "an IPAddress object" if self._ip_addresses.get("", text) is not None else ""
+        return "an IPAddress object" if self._ip_addresses.get(namespace="", name=text) is not None else ""
 
     def _is_requested(self, address: Address) -> bool:
         return bool(self._services.by_index(_BY_REQUESTED_ADDRESS, str(address)))
@@ -175,11 +176,13 @@ class LoadBalancersReconciler:
         if not self._spans or has_foreign_ingress(service, [*self._spans, *self._former_spans]):
             self._set_pending_reason(service, "" if service.status.loadBalancer.ingress else _NO_POOL)
             return DONE
-        # `PoolObserved` only bundles the inputs of `plan`, which returns an address for each IP family of the
-        # Service, and the reason if a family gets none.
         pool = PoolObserved(
-            self._spans, partial(self._other_user_of, service), self._is_requested, self._last_assigned
+            spans=self._spans,
+            other_user_of=partial(self._other_user_of, service),
+            is_requested=self._is_requested,
+            last_assigned=self._last_assigned,
         )
+        # `plan` chooses an address for each IP family of the Service. `why` is the reason if one gets none.
         addresses, why = plan(service, pool)
         self._set_pending_reason(service, why)
         current = ingress_addresses(service)
@@ -219,6 +222,7 @@ class LoadBalancersReconciler:
             for address in new:
                 self._last_assigned[address.version] = address
                 self._recorder.record(service, "Normal", "IPAllocated", f"Assigned the address {address}")
+            # Wait until the informer's cache shows this write.
             await self._services.wait_revision(int(written.metadata.resourceVersion))
         except ApiError:
             # Another Service may have been refused these addresses while they were reserved.

@@ -3,7 +3,7 @@
 Both use Orchestra's built-in provisioner, which keeps a volume in a folder on one node. With `replicated` the
 volume is also copied to another node at intervals, and fails over to that copy if its node is lost.
 
-A class that exists is never changed, so a user's edits stay. A reconcile returns DONE to ask for no requeue.
+A class that exists is never changed, so a user's edits stay.
 """
 
 import contextlib
@@ -30,11 +30,13 @@ class StorageClassesReconciler:
     """Creates each built-in StorageClass that is missing. Its keys are the names of the classes."""
 
     def __init__(self, context: ControllerContext) -> None:
-        # `context.objects` is the store of API objects. Its random generator adds jitter to the retries.
+        # The random generator adds jitter to the delays of retries.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        # The store of API objects.
         self._objects = context.objects
         self._classes = context.informers.of(STORAGE_CLASS)
         self._classes.subscribe(self._changed)
+        # The controller's workers start once these caches are synced.
         self.informers = (self._classes,)
 
     def all_keys(self) -> list[str]:
@@ -47,7 +49,7 @@ class StorageClassesReconciler:
 
     async def reconcile(self, key: str) -> ReconcileResult:
         """Creates a class if it is missing. `local` becomes the default class unless there is one already."""
-        if self._classes.get("", key) is not None:
+        if self._classes.get(namespace="", name=key) is not None:
             return DONE
         storage_class = storage.StorageClass(
             metadata=meta.ObjectMeta(name=key),

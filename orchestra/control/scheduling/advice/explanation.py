@@ -4,9 +4,9 @@ This is the entry point of the package. The code behind `orchestra why` calls `e
 
 The "subject" is the pod or workload that the user asks about, and its `source` is that API object. Its pods
 are `placed` (on a node), `waiting` (in need of a node, and possibly not created yet) or `outdated` (of an old
-revision). The "model" is a simulated copy of the cluster, and a "trial" is a block whose changes to it are
-undone. A "shape" has the fields of a pod that affect scheduling. A pod is "stuck" if it gets no node in the
-simulation, and the "nearest" node is the one that comes closest to fitting it (the least `distance`).
+revision). The "model" is a simulated copy of the cluster. Changes to it inside `with model.trial()` are
+undone at the end of the block. A "shape" has the fields of a pod that affect scheduling. A pod is "stuck" if
+it gets no node in the simulation. The "nearest" node comes closest to fitting it (the least `distance`).
 
 A `RejectionReason` has a `kind`, such as "resource" or "taint", and a `key`: the resource or taint concerned.
 `Advice` is a combination of changes, such as a lower request or an added toleration, that help a stuck pod.
@@ -34,7 +34,7 @@ from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.objects.pods.admission.priorities import USER_PRIORITY_MAX
 from orchestra.pb import core
 
-# The search for advice considers at most this many nodes; see `SchedulingExplanation.nearest`.
+# The search for advice considers only this many of the nodes that come closest to fitting the pod.
 _NEAREST_MAX: Final = 5
 
 
@@ -67,13 +67,13 @@ class SchedulingExplanation:
     holds: Sequence[RejectionReason]
     # First the nodes that fit, by descending score. Then the others, the nearest first.
     nodes: Sequence[NodeExplanation]
-    # For a DaemonSet: the nodes that get no pod because the pod template does not fit them. None of them is
-    # also in `nodes`, which has only the node that `pod` is meant for.
+    # For a DaemonSet, `nodes` has only the node that `pod` is pinned to. This has the other nodes that get no
+    # pod of the DaemonSet, because its template does not fit them.
     others: Sequence[NodeExplanation] = ()
     # For a pod that fits nowhere, a sentence on whether preemption would help.
     preemption: str = ""
-    # The measured usage of the subject's running pods, for each resource of which a nearest node has too
-    # little, such as "cpu".
+    # Maps a resource, such as "cpu", to how much of it the subject's running pods really use. It has only the
+    # resources for lack of which a node in `nearest` rejects the pod.
     uses: dict[str, MeasuredUsage] = field(default_factory=dict)
     advice: Sequence[Advice] = ()
     # Whether the search for advice stopped at its work limit, and so may have missed a smaller change.
@@ -104,21 +104,16 @@ def examine(model: SimulatedCluster, subject: SchedulingSubject, uid: str = "") 
         )
     with model.trial():
         outcome = simulate(model, subject)
-        # BY_NODE is how a DaemonSet replaces its pods.
-        others = (
-            _nodes_without_daemon(model, subject, outcome)
-            if subject.order is ReplacementOrder.BY_NODE
-            else []
-        )
+        is_daemon_set = subject.order is ReplacementOrder.BY_NODE
+        others = _nodes_without_daemon(model, subject, outcome) if is_daemon_set else []
     requested_pod = requested_pod or next((pod for pod in subject.placed if pod.metadata.uid == uid), None)
     pod = requested_pod or outcome.stuck or (*subject.waiting, *subject.placed)[0]
     with model.trial():
         if pod.spec.nodeName:
-            # Without a node as its third argument, `set_pod` takes the pod off its node. That shows where the
-            # pod would go if it were scheduled again.
-            model.set_pod(pod.metadata.uid, pod)
+            # Take the pod off its node, to show where it would go if it were scheduled again.
+            model.set_pod(pod.metadata.uid, pod, node="")
         else:
-            # Places the subject's pods that come before this one, so that they occupy their nodes.
+            # Repeat the simulation, but stop just before this pod, to see the nodes as it would find them.
             simulate(model, subject, until=pod)
         # `obstacle` is why the pod's PersistentVolumeClaims allow no node at all, or "".
         shape, obstacle = model.shape(without_node(pod))
@@ -149,7 +144,7 @@ def advise(model: SimulatedCluster, explanation: SchedulingExplanation, usages: 
 
 
 def _explain_nodes(model: SimulatedCluster, pod: core.Pod, shape: PodShape) -> list[NodeExplanation]:
-    # `volume_nodes` is set if the pod's claims restrict its nodes.
+    # `volume_nodes` is not empty if the pod's PersistentVolumeClaims restrict the nodes that it can run on.
     storage = model.snapshot.storage if shape.volume_nodes else None
     # (Needed bytes, free bytes) for each node that lacks the disk space for the pod's claims.
     space = storage.shortages(model.view, pod) if storage else {}
@@ -182,8 +177,8 @@ def _explain_preemption(
     model: SimulatedCluster, subject: SchedulingSubject, pod: core.Pod, shape: PodShape
 ) -> str:
     priority = pod.spec.priority
-    # Tries the pod's own priority, and then the highest that a user's PriorityClass can have. The second try
-    # spares the subject's other pods, because raising the workload's priority would raise theirs too.
+    # First try the pod's own priority. Then try the highest that a user's PriorityClass can have, to see
+    # whether raising it would help. That would raise it for all the subject's pods, so none may be a victim.
     replicas = {each.metadata.uid for each in (*subject.placed, *subject.waiting, *subject.outdated)}
     found = preempt(model, pod, shape, priority) or preempt(
         model, pod, shape, USER_PRIORITY_MAX, spared=replicas
@@ -196,6 +191,7 @@ def _explain_preemption(
     )
     highest = max((each.spec.priority for each in victims), default=0)
     if highest < priority:
+        # The priority suffices, so the cause is the policy, or one of the `holds`, such as a scheduling gate.
         but = "its preemptionPolicy is Never" if pod.spec.preemptionPolicy == "Never" else "it is held back"
         return f"The pod could preempt {names} on {found.node}, but {but}."
     return (

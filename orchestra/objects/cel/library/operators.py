@@ -1,14 +1,17 @@
 """CEL's operators (arithmetic, comparison, indexing, `in`), `size`, and the functions of optional values.
 
 Operators have cel-go's internal names, in which `_` marks an operand: `_+_`, `-_`, `_[_]`. Names with `@`
-cannot be written in an expression: the parser generates them. `function` declares `name(a, b)` or an
-operator, and `method` declares `a.name(b)`. Both take the name, the argument types, the result type, the
-implementation, and optionally a function that computes the cost. A and B are type variables.
+are internal, and cannot be written in an expression. `function` declares `name(a, b)` or an operator, and
+`method` declares `a.name(b)`. Both take the name, the argument types, the result type, the implementation,
+and optionally a function that computes the cost. A and B are type variables.
 
-`run` is the state of one evaluation. "Cost" is Kubernetes' measure of an expression's expense, and "work" is
-Orchestra's additional measure of its time and memory. `run.charge_string` charges the work of creating a
-string. NONE is the empty optional, ABSENT is the result of looking up a missing key, and `kind_of` returns
-the name of a value's CEL type.
+`run` is the state of one evaluation, which has two limits. "Cost" is counted as in Kubernetes, where scanning
+a string costs a tenth of its length (`scan_cost_of`). Some slow operations have almost no cost, so Orchestra
+also counts "work": one unit for visiting a value (`run.charge_work`), or for creating eight characters of a
+string (`run.charge_string`).
+
+NONE is the empty optional, ABSENT is the result of looking up a missing key, and `kind_of` returns the name
+of a value's CEL type.
 """
 
 import math
@@ -133,8 +136,8 @@ def _concatenate_strings(run: EvalRun, left: Any, right: Any) -> Any:
 
 def _concatenate_lists(run: EvalRun, left: Sequence[Any], right: Sequence[Any]) -> Sequence[Any]:
     run.charge_work(len(left) + len(right))
-    # A custom object's lists are ListViews. If their x-kubernetes-list-type is `set` or `map`, `plus` lets an
-    # item of `right` replace the item of `left` that has the same value or key.
+    # A ListView wraps a list in an API object. `plus` concatenates too, unless the list's schema has the
+    # x-kubernetes-list-type `set` or `map`. Then an item of `right` replaces one with the same value or key.
     return left.plus(run, right) if isinstance(left, ListView) else [*left, *right]
 
 
@@ -185,7 +188,7 @@ def insert(entries: dict[Any, Any], key: Any, value: Any) -> None:
 
 
 def _insert_new_entry(run: EvalRun, entries: dict[Any, Any], key: Any, value: Any) -> dict[Any, Any]:
-    """Runs one iteration of the macro `transformMap`. Nothing else sees `entries`, so it grows in place."""
+    """Runs one iteration of the macro `transformMap`. `entries` is its private result, changed in place."""
     if _charged_lookup(run, entries, key) is not ABSENT:
         raise EvalError(f"insert failed: key {format_for_error(key)} already exists")
     insert(entries, key, value)
@@ -193,6 +196,7 @@ def _insert_new_entry(run: EvalRun, entries: dict[Any, Any], key: Any, value: An
 
 
 def _insert_new_entries(run: EvalRun, entries: dict[Any, Any], more: Mapping[Any, Any]) -> dict[Any, Any]:
+    # Each entry takes a lookup and an insertion.
     run.charge_work(2 * len(more))
     for key in more:
         _insert_new_entry(run, entries, key, more.get(key))
@@ -218,7 +222,10 @@ def _unwrap_optionals(run: EvalRun, items: Sequence[Any]) -> list[Any]:
 
 
 def _implemented_by_planner(*_: Any) -> Any:
-    """Stands in for operators that `compiler/planner.py` implements. Only their signatures are used."""
+    """A placeholder for operators that need only a signature here, for the type checker.
+
+    `compiler/planner.py`, which turns an expression into Python functions, has its own code for them.
+    """
     raise no_overload_error()
 
 
@@ -292,6 +299,7 @@ OVERLOADS: Final = (
     *_comparisons(),
     *_containers(),
     function("!_", (BOOL,), BOOL, lambda _, value: not value),
+    # cel-go's loop condition for the macros `all` and `exists`. It is only declared: no macro here calls it.
     function("@not_strictly_false", (BOOL,), BOOL, _implemented_by_planner),
     function("_?_:_", (BOOL, A, A), A, _implemented_by_planner),
     function("optional.of", (A,), _OPTIONAL, lambda _, value: Optional(value)),

@@ -12,7 +12,8 @@ from heapq import heappop, heappush
 class LostNodes:
     """The lost nodes in the order of their loss, and the deadlines of agents that are expected to connect.
 
-    Its memory is bounded by one entry for each node, and one for each deadline that has not passed.
+    An agent gets such a deadline when it announces a restart, or when the control plane has just started.
+    Memory is bounded by one entry for each node, and one for each deadline that has not passed.
     """
 
     def __init__(self) -> None:
@@ -59,8 +60,9 @@ class LostNodes:
     def eviction_at_ns(self, name: str, since_ns: int, interval_ns: int) -> int | None:
         """Returns when a lost node's pods may be evicted during a mass outage. None if the node is not lost.
 
-        In a mass outage, which began at `since_ns`, most nodes are lost. The likely cause is the network or
-        the control plane, so eviction is slow: one node at the end of each interval, the earliest loss first.
+        A mass outage, which began at `since_ns`, means that most nodes are lost. The likely cause is the
+        network or the control plane, so eviction is slow: the pods of the node that was lost first may be
+        evicted one interval after `since_ns`, those of the second node after two intervals, and so on.
         """
         at_ns = self._lost_at_ns.get(name)
         if at_ns is None:
