@@ -3,8 +3,10 @@
 Defaults are stored in the object, so that every reader sees the same values. Each kind sets its defaults in
 its module in `orchestra.objects.strategies`, which calls these functions. All of them work in place.
 
-As a rule, a default does not replace a given value. "" counts as absent, and so does 0 where Kubernetes' Go
-type has no pointer. Source: Kubernetes' pkg/apis/*/v1/defaults.go.
+As a rule, a default does not replace a given value, but it does replace "". It also replaces 0 in fields
+where Kubernetes cannot tell 0 from unset (an `int32` in Go, not an `*int32`), such as a probe's
+`periodSeconds`.
+Source: Kubernetes' pkg/apis/*/v1/defaults.go.
 """
 
 import re
@@ -23,7 +25,7 @@ if TYPE_CHECKING:
 _FILE_MODE_DEFAULT = 0o644
 # One component of an image's repository path.
 _PATH_COMPONENT = r"[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*"
-# A valid image reference has a much shorter name and tag. Matching a megabyte would block the event loop.
+# A longer name cannot be valid, and is not matched against `_REPOSITORY`, which could block the event loop.
 _IMAGE_NAME_CHARS_MAX = 1024
 # An image name without tag or digest: an optional registry and a path. It must not be a bare image ID.
 # `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
@@ -61,7 +63,8 @@ def set_pod_defaults(pod: core.Pod) -> None:
 def _set_request_defaults(container: core.Container) -> None:
     """Sets missing requests to the limits.
 
-    Templates do not get this default: the copied request would prevent lowering the limit later.
+    Templates do not get this default. If a user later lowered a template's limit, the copied request would
+    exceed it, which is invalid.
     """
     for name, limit in container.resources.limits.items():
         if name not in container.resources.requests:
@@ -71,16 +74,17 @@ def _set_request_defaults(container: core.Container) -> None:
 def _set_pod_resource_defaults(spec: core.PodSpec) -> None:
     """Fills in missing pod-level requests and limits (`spec.resources`).
 
-    A missing limit for huge pages is the sum of the containers' limits, unless the pod has a request for
-    them. Requests are filled in only if the pod has some pod-level limit. A missing request for CPU or memory
-    is then the sum of the containers' requests, if they have any. Otherwise it is the pod-level limit.
+    1. For huge pages with neither a pod-level request nor a limit, the limit becomes the containers' total.
+    2. If the pod has any pod-level limit, a missing request for CPU or memory becomes the total of the
+       containers' requests, if they have any.
+    3. A request that is still missing becomes the pod-level limit for that resource.
     """
     from orchestra.objects.pods.resources import containers_amounts, is_pod_level
     from orchestra.objects.quantity import quantity_of_bytes, quantity_of_milli
 
     try:
-        # By resource, the largest total of the containers that run at the same time, including init
-        # containers and sidecars. CPU is in millicores.
+        # By resource, what the containers need together at the peak of the pod's life, which may be while an
+        # init container runs. CPU is in millicores.
         request_sums = containers_amounts(spec, "requests")
         limit_sums = containers_amounts(spec, "limits")
     except ValueError:
@@ -184,6 +188,7 @@ def _set_volume_defaults(source: core.VolumeSource) -> None:
     for projection in source.projected.sources:
         items.extend(projection.downwardAPI.items)
         if projection.HasField("serviceAccountToken"):
+            # TOKEN_SECONDS is one hour.
             set_if_absent(projection.serviceAccountToken, "expirationSeconds", TOKEN_SECONDS)
     for item in items:
         if item.HasField("fieldRef"):

@@ -1,7 +1,7 @@
 """Checks the syntax of names, label keys and values, paths and ports.
 
 Each check is named after the syntax that it checks. It returns an error message in Kubernetes' wording, or
-None if the value is valid. Validation and the command line's flags use these checks.
+None if the value is valid. The API server checks objects with them, and the command line checks its flags.
 
 Source: Kubernetes, apimachinery/pkg/util/validation and api/validate/content.
 """
@@ -10,8 +10,8 @@ import re
 
 from orchestra.base.lazy_patterns import lazy_pattern
 
-# The node label that selects where the Ingress and Gateway proxy runs. If any node has it with "true", only
-# such nodes run the proxy. A node with "false" never does.
+# The node label that selects the nodes on which Orchestra runs its built-in proxy for Ingresses and Gateways.
+# If any node has the value "true", only such nodes run the proxy. A node with "false" never does.
 PROXY_LABEL = "orchestra.dev/proxy"
 LABEL_LENGTH_MAX = 63
 SUBDOMAIN_LENGTH_MAX = 253
@@ -220,8 +220,10 @@ def self_assigned_node_label(key: str) -> str | None:
     """Checks the key of a label that a node's agent (our kubelet) gives its own node when it registers.
 
     It rejects labels under node-restriction.kubernetes.io, and PROXY_LABEL. With those, a compromised node
-    could attract sensitive pods, or the proxy with its TLS keys. Other restricted labels are no error, so
-    that agents configured for an earlier release can still register; the control plane drops those labels.
+    could attract sensitive pods, or the ingress proxy and with it the Ingresses' TLS keys.
+
+    It accepts the other labels for which `is_restricted_node_label` is true, so that an agent that was
+    configured with one in an earlier release can still register. The control plane leaves them off the Node.
     """
     if key == PROXY_LABEL or f".{key.rpartition('/')[0]}".endswith(".node-restriction.kubernetes.io"):
         return f'a node cannot give itself the label "{key[:128]}": set it with `orchestra label node`'

@@ -1,13 +1,15 @@
 """Reads X.509 certificates and checks their chains as Go 1.24's crypto/x509 does.
 
-Operators make the certificates of their webhooks and aggregated APIs themselves, and test them only against
-Kubernetes 1.34, which is built with that version of Go. No library for Python agrees with it. OpenSSL refuses
-a leaf whose subject equals its issuer's. `cryptography` cannot parse an explicitly encoded default such as
-`CA:FALSE`, and accepts critical extensions that Go does not know. So the rules are here, and `cryptography`
-only verifies signatures.
+The authors of webhooks and aggregated APIs generate their own certificates, and test them only against
+Kubernetes, whose release 1.34 is built with that version of Go. No Python library accepts the same
+certificates as Go. OpenSSL refuses a leaf whose subject equals its issuer's. `cryptography` cannot parse an
+explicitly encoded default such as `CA:FALSE`, and accepts critical extensions that Go does not know. So this
+package implements Go's rules, and uses `cryptography` only to verify signatures.
 
     der           reads ASN.1 elements
-    certificate   parses one certificate, with `extensions` and `signatures`
+    certificate   parses one certificate
+    extensions    parses a certificate's extensions
+    signatures    parses public keys, and checks signatures
     pem           finds the certificates in a caBundle
     names         the syntax of names, and matching a name against a host
     constraints   name constraints and certificate policies

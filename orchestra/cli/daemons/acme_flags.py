@@ -29,11 +29,11 @@ def _check_directory(text: str) -> None:
 FLAGS = (
     Flag(
         "acme-directory",
-        "The ACME authority for public names, or off. Asking it for a certificate accepts its terms "
-        f"(default: ${_VARIABLE}, else Let's Encrypt).",
+        "The directory URL of the ACME server that issues certificates for public host names, or off. "
+        f"Ordering a certificate accepts its terms of service (default: ${_VARIABLE}, else Let's Encrypt).",
         check=_check_directory,
     ),
-    Flag("acme-ca-file", "The certificate authorities of --acme-directory (PEM; default: the public ones)."),
+    Flag("acme-ca-file", "CA certificates that verify the ACME server's TLS (PEM; default: the public CAs)."),
     Flag("acme-email", "An address at which the ACME authority can reach you (default: none)."),
     Flag("acme-eab-file", "A file with KEY_ID:HMAC_KEY, for an authority that needs an external account."),
     Flag(
@@ -83,6 +83,7 @@ def master_arguments(options: Any) -> list[str]:
     acme_settings(options)
     arguments = []
     for flag in FLAGS:
+        # `flag.attribute` is the flag's name with underscores.
         if value := getattr(options, flag.attribute):
             if flag.name.endswith("-file"):
                 value = Path(value).absolute()

@@ -1,7 +1,8 @@
 """Implements `orchestra attach`, which connects to the standard streams of a running container.
 
 It works like `kubectl attach`. `orchestra run` and `orchestra debug` use `attach_when_running` for the
-container that they have just created. An "exchange" is the client's bidirectional stream to a container.
+container that they have just created. An "exchange" is a bidirectional stream that carries the container's
+input and output.
 `session.hint` prints advice on standard error, unless the flag --quiet (`QUIET`) is given.
 """
 
@@ -25,8 +26,8 @@ async def attach_to(
 ) -> int | None:
     """Attaches until the container exits or the input ends. Returns the exit code, or None if it is unknown.
 
-    A container with `stdinOnce` receives the end of the input, and stays attached until it exits. With
-    `from_start`, the output that the container has already written is printed too.
+    If the container has `stdinOnce`, the end of the input closes its stdin, and this function waits until it
+    exits. With `from_start`, the output that the container has already written is printed too.
     """
     stdin_fd = stdin_descriptor() if stdin else -1
     ephemeral = (each.ephemeralContainerCommon for each in pod.spec.ephemeralContainers)
@@ -45,7 +46,7 @@ async def attach_to(
         stdin=stdin,
         size=terminal_size(stdin_fd),
         from_start=from_start,
-        # Whether the end of the input also ends the exchange, and leaves the container running.
+        # If true, the client disconnects when its own stdin ends, and the container keeps running.
         detach_at_end=spec is not None and not spec.stdinOnce,
     )
     # Copies data between the terminal and the container until the exchange ends.
@@ -101,6 +102,7 @@ async def _wait_until_started(
                 if event.type == "DELETED":
                     raise OrchestraError(f'pod "{metadata.name}" was deleted')
                 pod = event.obj
+                # A BOOKMARK event has no object.
                 if pod is None or pod.metadata.resourceVersion == seen_version:
                     continue
                 # FINISHED holds the phases Succeeded and Failed.
@@ -123,7 +125,7 @@ async def _wait_until_started(
                     waiting_reason = " ".join(filter(None, (waiting.reason, waiting.message)))
                     reason = start_error or waiting_reason or reason
                 if is_pod_finished:
-                    # The pod has finished without ever running this container.
+                    # The pod has finished without ever running this container. Report that as exit code 1.
                     return pod, 1
     except TimeoutError:
         pass
@@ -141,7 +143,7 @@ async def _attach(session: Session) -> int:
     if len(session.arguments) != 1:
         raise UsageError("one POD or TYPE/NAME is required for attach")
     # If the argument names a workload or a Service, one of its pods is chosen.
-    pod, _ = await pod_named(session, session.arguments[0])
+    pod, _named_object = await pod_named(session, session.arguments[0])
     if pod.status.phase in FINISHED:
         raise OrchestraError(
             f"cannot attach a container in a completed pod; current phase is {pod.status.phase}"

@@ -1,8 +1,8 @@
 """Imports and starts the controllers of HTTP routing (the "edge") only when the cluster needs them.
 
 The edge has three parts: the controllers of Ingresses, of the Gateway API, and of TLS certificates. Each part
-is imported when the cluster first has an object for it, so a master without routes does not pay for them.
-They share one `Edge`, which holds the table of all routes and sends its changes to the nodes' agents.
+is imported when the cluster first has an object for it, which saves memory in a cluster without routes. The
+parts share one `Edge`, which holds the table of all routes and sends its changes to the node agents.
 
 `master/control_plane.py` runs the `EdgeLoader` on the leader, the master that runs the controllers.
 """
@@ -44,8 +44,8 @@ class EdgeLoader:
     """Starts the parts on demand.
 
     `feed` sends the route table to the agents, which serve exactly the routes in it. A new leader's table
-    starts empty, and sending it too early would remove working routes. So `feed.completed` stays unset until
-    the parts have added all existing routes. Until then, the feed tells the agents to keep their routes.
+    starts empty, and sending it too early would remove working routes. So the agents keep their old routes
+    until `feed.complete()` is called, which sends them the table and sets the event `feed.completed`.
     """
 
     def __init__(self, context: ControllerContext, feed: RouteFeed) -> None:
@@ -55,11 +55,11 @@ class EdgeLoader:
             resource for resources in PARTS.values() for resource in resources
         )
         self._changed = asyncio.Event()
-        # The informer of each watched kind. The mapping also gets the kinds that are defined later.
+        # The informer of each watched kind. The mapping is live: it grows when a CRD defines such a kind.
         self._caches = context.informers.subscribe_all(self._is_watched, self._object_changed)
         # The callback runs whenever a custom kind is added, replaced or removed.
         context.informers.follow_kinds(lambda kind: self._changed.set())
-        # None while the cluster has had no routes.
+        # None until the first part starts.
         self.edge: Edge | None = None
         feed.completed.clear()
 
@@ -87,7 +87,7 @@ class EdgeLoader:
             while unstarted:
                 await self._changed.wait()
                 await self._start_needed_parts(unstarted, tasks)
-            # This waits until `run` is cancelled. No task counts as failed, since each is restarted.
+            # The supervisor restarts crashed tasks instead of failing, so this waits until cancellation.
             await tasks.wait_for_failure()
 
     async def _catch_up(self) -> None:
@@ -95,7 +95,7 @@ class EdgeLoader:
         objects = self._context.objects
         while True:
             try:
-                # `defined` tracks the kinds that CustomResourceDefinitions define.
+                # Waits until this master knows the kinds of all stored CustomResourceDefinitions.
                 await objects.defined.catch_up()
                 for cache in tuple(self._caches.values()):
                     await cache.wait_revision(objects.store.revision)

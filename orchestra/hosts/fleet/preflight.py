@@ -7,8 +7,8 @@ doctor` uses too. The results are "findings": a problem with its remedy. A host'
 `MachinePurpose` has a host's roles and their flags, and so determines the ports and folders that it needs.
 
 A "path" (`ProbePath`) is one connection to test: from a `source` host to a `port` of a `target` host. A
-`RolePort` is the protocol and number of a port on which a role listens. The masters reach each other at
-`peer_port`, and the pod network uses the UDP port VXLAN_PORT.
+`RolePort` is the protocol and number of a port on which a role listens. A master serves the API at
+`api_port`, and reaches other masters at `peer_port`. The pod network uses the UDP port VXLAN_PORT.
 """
 
 import asyncio
@@ -71,12 +71,15 @@ def _flags(entry: InventoryHost) -> dict[str, Mapping[str, object]]:
 
 async def gather_facts(shell: RemoteShell, entry: InventoryHost) -> MachineFacts:
     """Runs the fact-collecting script on a host, and returns the host's facts. Raises: OrchestraError."""
-    # This command also opens the SSH connection, so that the script below runs without that delay. The host's
-    # clock is compared with the local times before and after the script, which should be close together.
+    # SSH_CONNECTION has the address at which the host was reached. It is read separately, because the script
+    # runs under sudo, which drops the variable. This first command also opens the SSH connection, so that the
+    # script runs without that delay. That matters, because the host's clock is compared with the local times
+    # before and after the script.
     echoed = await shell.run('printf "\\n%s" "${SSH_CONNECTION:-}"', root=False)
     ssh_connection = echoed.out.rpartition("\n")[2]
+    folders_to_check = MachinePurpose(flags=_flags(entry)).folders
     started_at = time.time()
-    result = await shell.run(FACTS_SCRIPT, ssh_connection, *MachinePurpose(flags=_flags(entry)).folders)
+    result = await shell.run(FACTS_SCRIPT, ssh_connection, *folders_to_check)
     return parse_facts(result.out, started_at, time.time())
 
 
@@ -120,8 +123,9 @@ def installation_findings(host: ExaminedHost) -> Iterator[Finding]:
         )
     disk = facts.disks.get(INSTALL_DIR)
     if disk is None or host.purpose.installed:
+        # The disk is unknown, or some role of Orchestra is installed on it already.
         return
-    if finding := unwritable_disk_finding(disk, _RELEASE_BYTES):
+    if finding := unwritable_disk_finding(disk, needed_bytes=_RELEASE_BYTES):
         yield finding
     if "noexec" in disk.options:
         problem = f"no program can run from {INSTALL_DIR}"
@@ -156,8 +160,9 @@ class _PortTest:
             await asyncio.gather(*map(self._listen, {path.target for path in paths}))
             by_source = defaultdict(list)
             for path in paths:
+                is_udp = path.port == VXLAN_PORT
                 # Without a listener, a UDP test cannot tell an open port from a blocked one.
-                if path.port != VXLAN_PORT or self._has_listener(path):
+                if not is_udp or self._has_listener(path):
                     by_source[path.source].append(path)
             await asyncio.gather(*(self._dial(index, outgoing) for index, outgoing in by_source.items()))
         finally:
@@ -176,8 +181,9 @@ class _PortTest:
     def _is_blocked(self, path: ProbePath) -> bool:
         outcome = self._outcomes.get(path, "open")
         if path.port == VXLAN_PORT:
-            # The listener replies to each datagram, but a missing reply does not prove a blocked port: VXLAN
-            # needs no replies. So the listener must also report that it has received nothing.
+            # The listener replies to each datagram. A firewall may drop only that reply, which is harmless,
+            # because VXLAN sends all its packets to VXLAN_PORT. So the port counts as blocked only if the
+            # listener has also received nothing.
             return outcome != "open" and path.target in self._without_datagram
         # Without a listener, a refused connection is normal and does not indicate a firewall.
         return outcome == "lost" or (outcome == "refused" and self._has_listener(path))
@@ -202,8 +208,8 @@ class _PortTest:
     async def _stop(self, index: int) -> None:
         has_received = await self._run_probe(index, "stop", None)
         if has_received is None:
-            # Either the listener had exited after its time limit, or `_run_probe` has failed. In the second
-            # case, `_untested` has a reason for this host already.
+            # The listener had already exited after its time limit. Or else `_run_probe` has failed and has
+            # stored its error in `_untested`, which `setdefault` keeps.
             del self._listening[index]
             self._untested.setdefault(index, "the other hosts took too long")
         elif not has_received:
@@ -219,8 +225,8 @@ class _PortTest:
         if not (has_python or candidate.installed):
             self._untested[index] = "the test needs Python on the host"
             return None
-        # A host without a Python of its own uses that of the installed release of Orchestra, whose directory
-        # is CURRENT.
+        # Without a usable Python, use the one that came with Orchestra. CURRENT is the path of the installed
+        # release on the host.
         python = candidate.facts.python if has_python else f"{CURRENT}/bin/python"
         command = (python, "-IS", "-", step, f"{self._token}-{index}", json.dumps(step_input))
         try:

@@ -31,6 +31,7 @@ class ScalePaths:
         self._selector_path = _parse_path(paths.labelSelectorPath)
 
     def __str__(self) -> str:
+        """Returns the specReplicasPath, for error messages."""
         return _format_path(self.spec_replicas_path)
 
     def replicas(self, content: dict[str, Any]) -> int | None:
@@ -56,7 +57,7 @@ class ScalePaths:
         content[self.spec_replicas_path[-1]] = replicas
 
     def violations(self, content: dict[str, Any], *, status_only: bool) -> Iterator[Violation]:
-        """Yields an error for each value at the paths that a Scale cannot represent.
+        """Yields a field validation error for each value at the paths that a Scale cannot represent.
 
         `status_only` is set for a write to the status subresource.
         """

@@ -1,6 +1,6 @@
 """Converts a pod's labels to a tuple, which is hashable and faster to compare than protobuf's map.
 
-Controllers use it as the key of their indexes of pods.
+Controllers use the tuple as a dictionary key, to group pods that have equal labels.
 """
 
 from orchestra.pb import core

@@ -19,9 +19,9 @@ FROM_FILE: Final = "file"
 MIRROR: Final = "kubernetes.io/config.mirror"
 # The UID prefix of the ingress proxy's pods. No pod from the API or from a file has such a UID.
 PROXY_UID: Final = "proxy"
-# The name prefixes of those pods. PROXY is the proxy itself. If the agent is not root and pods are in a
-# separate network namespace, the proxy cannot listen on the host's ports. A RELAY pod then listens on them,
-# and forwards the connections to the proxy.
+# The name prefixes of those pods. PROXY is the proxy itself. RELAY is a second pod on a rootless node. There,
+# one process cannot both listen on the host's ports and reach the pods, which are in another network
+# namespace. So the relay listens on those ports, and forwards the connections to the proxy.
 PROXY = "orchestra-proxy"
 RELAY = "orchestra-relay"
 _NAME_MAX: Final = 253
@@ -38,9 +38,9 @@ def is_ingress_proxy(pod: core.Pod) -> bool:
     return pod.metadata.uid.startswith(PROXY_UID)
 
 
-def proxy_name(kind: str, node: str) -> str:
-    """Returns the name of one of a node's proxy pods. `kind` is PROXY or RELAY."""
-    return f"{kind}-{node}"[:_NAME_MAX].rstrip(".-")
+def proxy_name(prefix: str, node: str) -> str:
+    """Returns the name of one of a node's proxy pods. `prefix` is PROXY or RELAY."""
+    return f"{prefix}-{node}"[:_NAME_MAX].rstrip(".-")
 
 
 def mirrored_hash(pod: core.Pod) -> str:

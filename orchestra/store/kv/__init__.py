@@ -1,10 +1,11 @@
 """`Store`, the etcd-like key-value interface on which Kubernetes objects are stored, and its implementations.
 
     contract               the `Store` protocol, which all higher layers use; start here
-    local                  a Store on this master's own copy of the data, which Raft replicates
-    watch_hub, lessor      the watches of a Store, and the expiry of its leases
+    local                  a Store on a master's (control plane server's) own replica, kept in sync by Raft
+    watch_hub, lessor      the watches of a Store, and the expiry of its etcd-style leases (TTLs of keys)
     memory                 a Store without Raft or disk, for tests
-    etcd/, etcd_access     a Store on an external etcd cluster
+    etcd/                  a Store on an external etcd cluster
+    etcd_access            the TLS and login settings for that etcd cluster
     election               the protocol for electing the master that runs the controllers
 
 Keys and values are plain bytes here.

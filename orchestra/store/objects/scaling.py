@@ -1,9 +1,9 @@
 """The scale subresource: converts between an object with replicas and its `autoscaling/v1` Scale.
 
 Built-in kinds have `spec.replicas`. A custom object keeps its replicas at paths that its
-CustomResourceDefinition declares for each version. For a custom object, the parameter `form` is therefore
-that version (an `orchestra.objects.custom.CustomVersion`). `form.scale` reads and writes the values at those
-paths, and `str(form.scale)` is the specReplicasPath, such as ".spec.replicas". Built-in kinds ignore `form`.
+CustomResourceDefinition declares for each API version. The parameter `version` is the requested API version
+of a custom kind (a `CustomVersion`), and is ignored for built-in kinds. `version.scale` reads and writes the
+values at those paths, and `str(version.scale)` is the specReplicasPath, such as ".spec.replicas".
 """
 
 from typing import Any, Final
@@ -17,7 +17,7 @@ from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, STAYS_DOWN, waking_replicas
 from orchestra.pb import autoscaling
 
-# Marks the Scale of a custom object that lacks its replicas field. A write must replace this value.
+# Stands for a missing replicas field in the Scale of a custom object. `with_scale` rejects this value.
 _UNSET_REPLICAS: Final = -(2**31)
 
 
@@ -27,18 +27,20 @@ def check_scalable(kind: Kind | Resource, name: str) -> None:
         raise NotFound(f'{kind.resource} have no subresource "scale"', kind=kind.resource, name=name)
 
 
-def scale_for_get(obj: ApiObject, form: Any) -> autoscaling.Scale:
+def scale_for_get(obj: ApiObject, version: Any) -> autoscaling.Scale:
     """Returns the response to a GET of the scale.
 
     Raises: InternalError if a custom object has no replicas.
     """
-    scale = scale_of(obj, form)
+    scale = scale_of(obj, version)
     if scale.spec.replicas == _UNSET_REPLICAS:
-        raise InternalError(f'Internal error occurred: the spec replicas field "{form.scale}" does not exist')
+        raise InternalError(
+            f'Internal error occurred: the spec replicas field "{version.scale}" does not exist'
+        )
     return scale
 
 
-def scale_of(obj: Any, form: Any = None) -> autoscaling.Scale:
+def scale_of(obj: Any, version: Any = None) -> autoscaling.Scale:
     """Returns the Scale of a built-in or custom object."""
     scale = autoscaling.Scale()
     metadata = obj.metadata
@@ -48,9 +50,9 @@ def scale_of(obj: Any, form: Any = None) -> autoscaling.Scale:
     if not kind_of(obj).is_built_in:
         # The content is all of a custom object except apiVersion, kind and metadata. It is stored as JSON.
         content = content_of(obj)
-        replicas = form.scale.replicas(content)
+        replicas = version.scale.replicas(content)
         scale.spec.replicas = _UNSET_REPLICAS if replicas is None else replicas
-        scale.status.replicas, scale.status.selector = form.scale.status(content)
+        scale.status.replicas, scale.status.selector = version.scale.status(content)
         return scale
     scale.spec.replicas = obj.spec.replicas
     scale.status.replicas = obj.status.replicas
@@ -58,7 +60,7 @@ def scale_of(obj: Any, form: Any = None) -> autoscaling.Scale:
     return scale
 
 
-def with_scale(old: Any, scale: autoscaling.Scale, current_replicas: int | None, form: Any = None) -> Any:
+def with_scale(old: Any, scale: autoscaling.Scale, current_replicas: int | None, version: Any = None) -> Any:
     """Returns a copy of `old` with the replicas of `scale`.
 
     The copy also gets the resourceVersion and the uid of `scale`, if set, which the update then checks.
@@ -74,7 +76,7 @@ def with_scale(old: Any, scale: autoscaling.Scale, current_replicas: int | None,
         )
         raise invalid("Scale", name, [violation])
     if current_replicas is not None:
-        actual = scale_of(old, form).spec.replicas
+        actual = scale_of(old, version).spec.replicas
         if actual != current_replicas:
             raise PreconditionFailed(
                 f'{kind.resource} "{name}" was not scaled: expected replicas to be {current_replicas}, '
@@ -88,16 +90,18 @@ def with_scale(old: Any, scale: autoscaling.Scale, current_replicas: int | None,
         obj.metadata.uid = scale.metadata.uid
     if kind.is_built_in:
         obj.spec.replicas = scale.spec.replicas
-        if waking_replicas(obj):
-            # The user asks for 0 replicas of a workload that Orchestra had scaled to zero for being idle.
-            # Such a workload has the annotation ASLEEP, which makes the next connection scale it up again.
-            # That must no longer happen, so set the special value that makes the update remove ASLEEP.
+        # Orchestra can scale an idle workload to zero. It saves the replica count in the annotation ASLEEP,
+        # and restores that count at the next connection to the workload.
+        is_asleep_and_scaled_to_zero = waking_replicas(obj) > 0
+        if is_asleep_and_scaled_to_zero:
+            # The user wants it to stay at zero. STAYS_DOWN is a marker that is never stored: when the API
+            # server sees it in an update, it deletes the annotation.
             obj.metadata.annotations[ASLEEP] = STAYS_DOWN
         return obj
     if scale.spec.replicas == _UNSET_REPLICAS:
-        raise BadRequest(f'the spec replicas field "{form.scale}" cannot be empty')
+        raise BadRequest(f'the spec replicas field "{version.scale}" cannot be empty')
     content = content_of(obj)
-    form.scale.set_replicas(content, scale.spec.replicas)
+    version.scale.set_replicas(content, scale.spec.replicas)
     obj.content = encoded_content(content)
     # `schemaHash` identifies the schema by which the content was pruned and defaulted. Clearing it makes
     # these steps run again for the changed content.

@@ -1,11 +1,13 @@
-"""Prepares the death notice: a gRPC call that tells a master that the agent has died but its pods still run.
+"""Prepares the death notice: a gRPC call that says that the node agent has died but its pods still run.
 
-The spawner, which is the parent process of all containers and outlives the node agent, sends the notice. The
-master then waits for a new agent instead of replacing the node's pods. The spawner has no gRPC library, so
-the agent encodes the call in advance, as all the bytes that the client sends on one HTTP/2 connection.
+The spawner, which is the parent process of all containers and outlives the agent, sends the notice to a
+master (control plane server). The master then waits for a new agent instead of replacing the node's pods. The
+spawner has no gRPC library, so the agent encodes the call in advance, as all the bytes that the client sends
+on one HTTP/2 connection.
 
-The notice is one of two RPCs with the same request. `Attend` stays open until an agent is back, so that the
-master also notices if the whole machine dies meanwhile. The older `Vouch` returns at once.
+The notice is a call of the RPC `Attend`. The spawner keeps that call open until an agent is back. If the
+whole machine dies meanwhile, the master notices the lost connection. For old masters and spawners, the notice
+is instead a call of the RPC `Vouch`, which takes the same request but returns at once.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -55,8 +57,8 @@ class DeathNoticeUpdater:
         """`runtime` is the agent's interface to the spawner.
 
         `request` names the node and this run of the agent, and says within how many seconds the next agent
-        will connect. `tls` returns the server name and the paths of the CA certificates, the node's
-        certificate and its key. Without TLS, that list is empty.
+        will connect. `tls` returns four strings: the name to verify in the master's certificate, and the
+        paths of the CA bundle, the node's certificate and its key. Without TLS, it returns an empty list.
         """
         self._tls = tls
         self._session = session
@@ -86,11 +88,11 @@ class DeathNoticeUpdater:
             ):
                 current = registration.master, registration.supports_attend, self._tls()
                 self.stays_open = registration.supports_attend and await self._set_notice(
-                    "Attend", self._hold_s
+                    "Attend", hold_s=self._hold_s
                 )
                 if not self.stays_open:
                     # The master or the spawner runs Orchestra 0.3, which does not know Attend.
-                    await self._set_notice("Vouch", 0.0)
+                    await self._set_notice("Vouch", hold_s=0.0)
             await registration.wait_for_change(seen)
 
     async def _set_notice(self, method: str, hold_s: float) -> bool:

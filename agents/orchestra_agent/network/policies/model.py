@@ -5,18 +5,20 @@ I/O. `table.py` explains the sets. The terms are:
 
 - A pod's *number* is the offset of its address in the node's pod CIDR, and determines its network device.
 - A *group* is the pods that the control plane has resolved from a selector in a rule.
-- A *class* is a numbered set of remote addresses that all rules treat alike (`classes.py`). Addresses that
-  are in the same groups form a class, and so do those that the same rules' ipBlocks cover. One more class has
-  all addresses. So an address is in up to three classes.
-- A *row* has the ports that a pod allows to each class in one direction. A *cell* is one entry of a row.
-- A *profile* computes a row, and is shared by pods with the same policies and named ports (`profiles.py`).
-- A set of ports (`Ports`) has spans (protocol, first port, last port). ALL_TRAFFIC allows everything.
-- Each distinct set of ports has a number too. An nftables map leads from (class, pod's device) to the number
-  of the ports that are allowed.
+- A *class* is a numbered set of remote addresses that all rules treat alike (`classes.py`). An address is in
+  up to three: the class of the addresses that are in the same groups, the class of those that the same
+  ipBlocks cover, and the class of all addresses. An `AddressClass` describes a class by its groups or blocks.
+- A set of ports (`Ports`) has spans (protocol, first port, last port). ALL_TRAFFIC allows everything. Each
+  distinct set of ports has a number too.
+- A *row* belongs to one pod and direction. It is a dict from the number of a class to the ports that are
+  allowed for that class. A *cell* is one item of a row. In the kernel, a cell is an element of an nftables
+  map: its key is (class, pod's device), and its value is the number of the set of ports.
+- A *profile* is the object that computes a row from the policies (`profiles.py`). Pods with the same policies
+  and named ports share one.
 
-A `SetChange` adds elements to a named nftables set or map, or deletes them. An `Element` is a key, the type
-of the netlink attribute that follows the key (NOTHING in a set, VALUE in a map), and that attribute. The
-functions `table.*_key` encode a number or a device name as the bytes of a key or of a value.
+A `SetChange` adds elements to a named nftables set or map, or deletes them. An `Element` is (key, VALUE,
+value) for an entry of a map, or (key, NOTHING, b"") if only the key is needed. The functions `table.*_key`
+encode a number or a device name as the bytes of a key or of a value.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -48,8 +50,9 @@ class DesiredTableState(NamedTuple):
     pods: Mapping[int, PodPolicies]
     # For each changed address, the groups of pods that it now belongs to. A new table needs all addresses.
     peers: Mapping[str, AddressClass]
-    # Each key is one rule's ipBlocks, as "FIRST-LAST,FIRST-LAST". Its value is the namespace of a policy with
-    # that rule. If the blocks overlap too often, those of the namespace with the most keys are not installed.
+    # The address ranges of each rule's ipBlocks, such as "10.0.0.0-10.0.0.255,10.2.0.0-10.2.0.9", mapped to
+    # the namespace of a policy with that rule. The overlaps between ranges are limited. Beyond that limit,
+    # all ranges of the namespace that has the most entries here are left out of the table.
     ranges: Mapping[str, str]
     # Differs from the previous state's version whenever a policy has changed.
     version: int
@@ -64,14 +67,14 @@ class PolicyTableModel:
         self._classes = AddressClasses()
         # The version of the last desired state.
         self._version = -1
-        # By (policies and named ports, direction). Spare profiles come before those in use.
+        # By (policies and named ports, direction). This includes the spare profiles, which no pod uses.
         self._profiles: dict[tuple[PodPolicies, str], AccessProfile] = {}
         # The rows in the kernel. A pod has an entry exactly for the directions in which it is isolated.
         self._rows: dict[_PodDirection, Row] = {}
         # The number of each set of ports that some profile has. These are the sets in the kernel.
         self._numbers: dict[Ports, int] = {ALL_TRAFFIC: table.ALL_PORTS}
-        # `ports_number` turns a count into a 32-bit number that reads the same in both byte orders, because
-        # versions of nft differ in the byte order with which they look it up.
+        # Candidates for the numbers of new sets of ports. `ports_number` turns a count into a number whose
+        # four bytes are a palindrome, because versions of nft differ in the byte order that they use for it.
         self._next_numbers = map(table.ports_number, cycle(range(1, 0xFFFF)))
         # By pod number, a message that names the limit which the pod's policies exceed. Such a pod is allowed
         # nothing in the direction that exceeds it.
@@ -127,7 +130,8 @@ class PolicyTableModel:
         used = dict.fromkeys(keys.values())
         has_changed = desired.version != self._version
         self._version = desired.version
-        # The keys of `desired.ranges` that are not installed. A profile that needs one of them is refused.
+        # The keys of `desired.ranges` that were left out of the table. A profile that needs one of them is
+        # "refused": it allows no traffic, and its `refusal` says why.
         refused = self._classes.refused
         spare = [] if has_changed else [key for key in self._profiles if key not in used][-_SPARE_PROFILES:]
         created_classes, removed_classes = self._classes.take_changes()
@@ -137,8 +141,8 @@ class PolicyTableModel:
         # Existing profiles come first, so that it is a new profile that is refused at the node's limit.
         for key in sorted((*spare, *used), key=lambda each: each not in existing):
             profile = existing.get(key)
-            # A profile checks `refused` only when it is created, and a refusal is permanent. So it is created
-            # again if changed policies may lift or cause a refusal.
+            # A profile reads `refused` only when it is created, and never lifts its refusal. So after a
+            # change of policies, it is created again if it is refused or if any ranges are left out.
             if profile is None or (has_changed and (profile.refusal or refused)):
                 profile = AccessProfile(*key, refused)
                 profile.update(self._classes.numbers, ())
@@ -203,7 +207,8 @@ class PolicyTableModel:
             changed = present.keys() - absent.keys()
             devices = {pod: table.device_key(self._names.pod_device(pod)) for pod, _ in changed}
             for pod, device in devices.items():
-                # A pod that is isolated in any direction may still reach itself through a Service.
+                # "hairpins" has the pair (device, device) of each pod that is isolated in any direction. It
+                # lets the pod still reach itself through a Service.
                 if not any((pod, direction) in absent for direction in DIRECTIONS):
                     yield SetChange("hairpins", is_added, [(device + device, NOTHING, b"")])
             for pod, direction in changed:

@@ -43,9 +43,12 @@ _DEBOUNCE_SECONDS: Final = 0.5
 class FirewallMonitor:
     """Repeats the check when another program changes its rules. Calls `on_change` when `problem` changes.
 
-    `pods` manages the network devices of the node's pods, and its `device_lock` is held for every change to
-    them. Its `pool` hands out the pods' addresses, and its `rules` are the agent's own nftables rules. Its
-    `layout` is None while the node has no pod network.
+    `pods` manages the network devices of the node's pods. These of its attributes are used here:
+
+    - `device_lock` is held for every change to those devices.
+    - `pool` allocates the pods' addresses.
+    - `rules` writes the agent's own nftables rules, and watches for changes by other programs.
+    - `layout` is None while the node has no pod network.
     """
 
     def __init__(self, pods: PodLinks, on_change: Callable[[], None]) -> None:
@@ -53,15 +56,15 @@ class FirewallMonitor:
         self._on_change = on_change
         # A message for users about the packets that the firewall drops, or "" if it drops none.
         self.problem = ""
-        # The ports of the node's ingress proxy, or None until `open_ports` is called. With None, a check
-        # keeps the ports that iptables accepts already, so that a restart of the agent does not close them.
+        # The last argument of `open_ports`, or None before its first call. While it is None, `check` leaves
+        # the iptables rules for such ports as they are, so that a restart of the agent does not close them.
         self._ports: frozenset[int] | None = None
         self._check_needed = asyncio.Event()
         self._check_needed.set()
         pods.rules.on_foreign_change = self._check_needed.set
 
     def open_ports(self, ports: frozenset[int]) -> None:
-        """Sets the TCP ports of the node's ingress proxy, which are open to all clients like node ports."""
+        """Makes iptables accept all clients at these TCP ports, on which the node's ingress proxy listens."""
         if ports != self._ports:
             self._ports = ports
             self._check_needed.set()
@@ -74,8 +77,9 @@ class FirewallMonitor:
         if not await asyncio.to_thread(_has_foreign_rules, layout):
             return ""
         try:
-            # This returns the path of each iptables program through which it has changed rules.
-            for program in await in_thread(iptables.accept_pod_traffic, layout, self._ports):
+            # `in_thread` is like `asyncio.to_thread`, but a cancelled caller waits for the thread.
+            programs_with_new_rules = await in_thread(iptables.accept_pod_traffic, layout, self._ports)
+            for program in programs_with_new_rules:
                 log.info(
                     "the firewall drops by default: added rules that accept pods' packets", program=program
                 )
@@ -107,8 +111,8 @@ class FirewallMonitor:
             await asyncio.sleep(_DEBOUNCE_SECONDS)
             async with layout_lock:
                 result = await self._try_check()
-            # A reload of the firewall may drop packets for a moment, so a problem has to occur twice in a
-            # row.
+            # A reload of the firewall may drop packets for a moment. So a new problem is reported only if the
+            # next check finds it too.
             if result and result != last_result:
                 self._check_needed.set()
             elif result is not None and result != self.problem:
@@ -145,7 +149,7 @@ class FirewallMonitor:
 
 
 def _has_foreign_rules(layout: NetworkLayout) -> bool:
-    """Returns whether a program other than an agent has a table in nftables or in iptables-legacy."""
+    """Returns whether nftables or iptables-legacy has a table that is not Orchestra's."""
     return nftables.has_foreign_tables() or any(
         iptables.has_legacy_table(family.version) for family in layout.families
     )
@@ -159,8 +163,8 @@ def find_dropped_traffic(layout: NetworkLayout, pod_numbers: Sequence[int]) -> s
     with contextlib.ExitStack() as stack:
         namespaces = []
         for number in pod_numbers:
-            # Entering None creates a namespace. The kernel deletes it, and its devices, once it is closed.
-            with netns.entered(None):
+            # With None, this creates a namespace. The kernel deletes it and its devices once it is closed.
+            with netns.entered(namespace=None):
                 namespace = netns.open_current()
             stack.callback(os.close, namespace)
             namespaces.append(namespace)
@@ -173,7 +177,8 @@ def find_dropped_traffic(layout: NetworkLayout, pod_numbers: Sequence[int]) -> s
                     pods.append(stack.enter_context(_bound_udp_socket(family.node_cidr[number])))
             for sender, receiver, destination, description in (
                 (pods[0], pods[1], family.node_cidr[pod_numbers[1]], "between pods"),
-                # An unused address, which the agent's nftables rules DNAT to the gateway like a DNS query.
+                # Pods' DNS queries reach the node through DNAT. To imitate them, this packet goes to an
+                # unused address, which the agent's nftables rules DNAT to `family.gateway`.
                 (pods[0], node, family.firewall_test_address, "from pods to the node's DNS"),
                 (node, pods[0], family.node_cidr[pod_numbers[0]], "from the node to pods"),
             ):

@@ -1,13 +1,14 @@
 """The sending side of a PersistentVolume copy: sends only the entries and blocks that the receiver lacks.
 
-`verbs.py` calls it when the control plane tells this node to copy a volume. `receiver.py` is the other side.
-Pods keep writing during the copy, so it works like the live migration of a virtual machine: several *rounds*
-each send what has changed since the round before, and only the last, short round runs with the pods paused.
+Orchestra can copy volumes between nodes, for example to move or replicate them. The node agent runs this code
+when the control plane tells it to send a volume. `receiver.py` is the other side. Pods keep writing during
+the copy, so it works like the live migration of a virtual machine: several *rounds* each send what has
+changed since the round before, and only the last, short round runs with the pods paused.
 
 An *entry* has the path and the attributes of a file of any type. Its `hashes` cover each *block* (64 KiB of
-data) that is not all zeros. Only a regular file has a `size`. If a file has several hard links, the entries
-after the first have only their path, and the first one's path in `same_as`. A TreeItem is a local file, with
-its `entry` and its stat result as `status`.
+data) that is not all zeros. Only a regular file has a `size`. If a file has several hard links, only the
+first of its paths gets a full entry. The entry of each further path just names that first path in `same_as`.
+A TreeItem is a local file, with its `entry` and its stat result as `status`.
 
 The two sides exchange *frames*, which are protobuf messages. The receiver begins by listing the files that it
 already has, as `entry` frames followed by an `end`. Then the sender sends these frames:
@@ -51,8 +52,8 @@ def send_tree(frames: FrameStream, root: Path, hashes: Path, pause: Pause | None
     """Copies `root` to the receiver, and returns once the receiver has synced the copy to disk.
 
     `hashes` is the file that caches the block hashes of the files in `root`. `pause` stops the writers for
-    the last round, so that the copy shows a single point in time. Without it the copy may be inconsistent,
-    and serves only to make the next copy faster.
+    the last round, so that the copy shows a single point in time. Without it the copy may be inconsistent. It
+    is still useful, because a later call has to send only the differences from it.
 
     Raises: OrchestraError, OSError.
     """
@@ -86,7 +87,7 @@ class _Sender:
         # The block hashes of the settled files, by their `TreeItem.version`: a string of a file's inode, size
         # and times. A file's hashes are the packed (offset, digest) of each block, in the format BLOCK_HASH.
         self.hash_cache = hash_cache
-        self._trusts_times = not _is_in_memory(root)
+        self._times_show_all_writes = not _is_in_memory(root)
         # The version of each file as the last round saw it, and whether all these files were settled.
         self._versions: list[str] = []
         self._all_settled = False
@@ -98,8 +99,8 @@ class _Sender:
         while frame.HasField("entry"):
             self.receiver_tree[frame.entry.path] = frame.entry
             frame = frames.receive()
-        # The `end` frame after the list has the receiver's available disk space as [bytes, inodes]. Receivers
-        # of older releases send none.
+        # `frame` is now the `end` frame. Its field `room` is the receiver's free disk space, as
+        # [bytes, inodes]. Receivers of older releases leave it empty.
         self._receiver_space = list(frame.room)
 
     def check_space(self) -> None:
@@ -155,12 +156,13 @@ class _Sender:
         self._all_settled = True
         for item in tree.walk(self._root):
             entry = item.entry
-            settled = self._trusts_times and item.status.st_ctime_ns < time.time_ns() - SETTLED_NS
+            settled = self._times_show_all_writes and item.status.st_ctime_ns < time.time_ns() - SETTLED_NS
+            # This turns an OSError into an OrchestraError that names the file.
             with tree.errors_with_path(entry.path):
                 if settled and entry.size and item.version not in self.hash_cache:
-                    # A write through mmap updates the file's times only if its page was clean. Syncing cleans
-                    # all pages, so that later writes invalidate the cached hashes.
-                    # `handle` is the file's path in /proc/self/fd.
+                    # A write through mmap to a dirty page does not update the file's times. After a sync no
+                    # page is dirty, so the next write changes the times and invalidates the cached hashes.
+                    # `item.handle` is /proc/self/fd/N, where N is `tree.walk`'s descriptor of this file.
                     with tree.opened(item.handle, os.O_RDONLY) as fd:
                         os.fdatasync(fd)
                 self._send(item)

@@ -1,12 +1,15 @@
-"""The pod garbage collector, which removes pods that no node's agent will finish, and surplus finished pods.
+"""The pod garbage collector, which removes abandoned pods and surplus finished pods.
 
-An agent is Orchestra's kubelet. `plans/pod_garbage_collector.py` has the rules.
+A pod is abandoned if its node does not exist, or if it was deleted before it was scheduled.
+`plans/pod_garbage_collector.py` has the rules.
 
-A *fenced* pod, such as one of a StatefulSet, must not be replaced while it may still be running, so it stays
-in the store until it has certainly stopped. It runs only while its agent holds a *lease*, a time-limited
-permission that heartbeats renew, and so can be removed once that has expired. The exception is a *pinned*
-pod, a fenced pod whose data is on its node. It needs no lease, so only its agent can confirm that it has
-stopped. This controller marks it as deleted, and leaves it in the store.
+Unlike Kubernetes, Orchestra has *fenced* pods, such as those of a StatefulSet. A fenced pod must not be
+replaced while it may still be running, so it stays in the store until it has certainly stopped:
+
+- Normally, the node agent (Orchestra's kubelet) stops such a pod when its *lease* expires. That is a timer
+  which the agent's heartbeats renew, not a Lease object. After that time the pod can be removed.
+- A *pinned* pod is a fenced pod whose data is on its node. It keeps running without a lease, so only its
+  agent can confirm that it has stopped. This controller sets its deletionTimestamp, but does not remove it.
 
 `delete_options` makes a pod's uid the precondition of a delete, and `unless_gone` ignores that a write fails
 because the pod is gone or replaced. `run_in_batches` runs writes concurrently, a limited number at a time.
@@ -95,7 +98,8 @@ class PodGarbageCollector:
     def _node_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if new is None and old is not None:
             for pod in self._pods.by_index(BY_NODE, old.metadata.name):
-                # If the Node was deleted before and came back, it had a new lease, so the wait starts again.
+                # Restart the wait. A time that is stored already dates from an earlier deletion of this Node,
+                # and its agent may have renewed its lease since.
                 self._safe_at_ns.pop(pod.metadata.uid, None)
                 self.queue.add(key_of(pod))
 
@@ -113,7 +117,8 @@ class PodGarbageCollector:
         if reason is None:
             return DONE
         # A recently created pod whose manifest sets nodeName is kept, because that node may be just joining.
-        if (left_ns := waits_for_node_until_ns(pod) - self._clock.wall_ns()) > 0:
+        kept_until_ns = waits_for_node_until_ns(pod)
+        if (left_ns := kept_until_ns - self._clock.wall_ns()) > 0:
             why = f"The pod is deleted after {UNKNOWN_NODE_SECONDS} s unless its node joins: {reason}"
             self._recorder.record(pod, "Warning", "NodeNotFound", why)
             now_ns = self._clock.monotonic_ns()

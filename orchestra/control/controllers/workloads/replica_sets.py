@@ -78,7 +78,7 @@ class ReplicasReconciler:
         self._control = PodControl(context, self._dependents, self._writes, self._backoff, recorder)
         self._pod_counter = PodCounter(self._pods)
         self._throttle = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
-        # The informers that this reconciler reads.
+        # The informers that this reconciler reads. `PodBackoff` reads that of the Nodes.
         self.informers = (self._owners, self._pods, context.informers.of(NODE))
 
     def all_keys(self) -> list[Key]:
@@ -97,18 +97,19 @@ class ReplicasReconciler:
         now_ns = self._clock.wall_ns()
         # `plan_in_steps` is a generator. `run_time_sliced` runs it, and lets other tasks run between steps.
         plan = await run_time_sliced(replica_sets.plan_in_steps(observed, now_ns))
-        # Planning yields to the event loop. If another pod has ended early meanwhile, `held` has changed, and
-        # the plan's outdated value must not overwrite it.
+        # Other tasks may have run during the planning. If they have changed the number of delayed
+        # replacements, the plan's number is outdated and must not overwrite it.
         if self._backoff.state_of(owner).held == state.held:
             self._backoff.set_held(owner, plan.held)
         changes = await self._control.apply(owner, plan.actions)
         failure = None
+        has_delayed_replacements = state.round > 0
         if changes.error is not None and not is_namespace_terminating(changes.error):
             reason = "FailedCreate" if plan.actions.create else "FailedDelete"
             failure = ReplicaFailure(reason, str(changes.error))
-        elif state.round and not plan.complete:
-            # `state.round` is the number of back-off delays so far. So replacements have been delayed, and
-            # the owner still lacks ready pods. `state.cause` says why the most recent pod has ended.
+        elif has_delayed_replacements and not plan.complete:
+            # The owner still lacks ready pods, so it gets the condition ReplicaFailure with the reason
+            # "BackOff". `state.cause` says why the most recent pod has ended.
             failure = ReplicaFailure(backoff.REASON, backoff.message_of(state.cause))
         await self._write_status(owner, plan, changes, failure, now_ns)
         if changes.error is not None:
@@ -116,7 +117,8 @@ class ReplicasReconciler:
         if plan.is_at_limit:
             # One reconcile may create or delete only so many pods, so more may be needed.
             return ReconcileResult(requeue_after_ns=0)
-        # An owner of many pods is not reconciled again within this time, so that changes are batched.
+        # The minimum time until this owner's next reconcile. It grows with the number of pods, so that one
+        # reconcile handles many changes.
         cooldown_ns = cooldown_ns_for(max(plan.counts.replicas, len(observed.pods)))
         # Reconcile again when the next ready pod becomes available, or when the back-off ends or is reset.
         availability_requeue = requeue_at(plan.requeue_at_ns, self._clock.wall_ns(), cooldown_ns=cooldown_ns)
@@ -126,15 +128,16 @@ class ReplicasReconciler:
 
     async def _observe(self, owner: ReplicaSetLike, held: int) -> ReplicasObserved:
         """Collects the input of the plan. If possible, active pods are only counted and not read."""
-        if (counted := self._pod_counter.count(owner.metadata.uid, replica_sets.PODS_PER_STEP)) is not None:
-            # `count` returns None unless all of the owner's pods have the same labels. Its result has the
-            # counts of the active pods, and a list of the inactive ones. The counts suffice if no pod has to
-            # be deleted, released or adopted, and none has to wait for minReadySeconds.
+        counted = self._pod_counter.count(owner.metadata.uid, inactive_max=replica_sets.PODS_PER_STEP)
+        if counted is not None:
+            # All of the owner's pods have the same labels, so the informer's indexes could count the active
+            # ones. The counts suffice if no pod has to be deleted, released or adopted, and none has to wait
+            # for minReadySeconds.
             uniform_counts, inactive = counted
             if replica_sets.needs_only_counts(owner, uniform_counts) and not self._dependents.orphans_for(
                 owner
             ):
-                return ReplicasObserved(owner, inactive, None, held, uniform_counts)
+                return ReplicasObserved(owner, pods=inactive, held=held, uniform_counts=uniform_counts)
         pods = await self._pods_of(owner) + self._dependents.orphans_for(owner)
         # Used only to choose which pods to delete.
         related = (
@@ -183,6 +186,7 @@ class ReplicasReconciler:
         for pods, sign in ((changes.created, 1), (deleted, -1)):
             if pods:
                 active = active.plus(replica_sets.counts_of(owner, pods, planned_ns), sign)
+        # The pods that were already terminating, and those that this reconcile has deleted but that remain.
         terminating = len(plan.terminating) + len(changes.terminating)
         status = replica_sets.status(owner, active, terminating, failure, self._clock.wall_ns())
         key = key_of(owner)

@@ -35,19 +35,20 @@ class StateRecord:
       "wait/order/HASH" for one set of hosts;
     - an unfinished order: "order/NAMESPACE/SECRET";
     - a certificate's renewal time: "renewal/ID", with the certificate's ID for ARI;
-    - the owner of a host, which is the only namespace that may get certificates for it: "HOST". The owner of
-      a wildcard host is recorded only once it gets a certificate, under "issued/*.DOMAIN".
+    - the owner of a host, which is the only namespace that may get certificates for it: "HOST";
+    - the owner of a wildcard host: "issued/*.DOMAIN". This record exists only once the wildcard has been
+      granted a certificate.
     """
 
     # When the record was written.
     since: int = 0
     # Until when it must be kept.
     keep: int = 0
-    # Rate limit: the times at which tokens were taken, at most `capacity` of them. When `charge` drops the
-    # oldest, it may move the next one to a later time, so that dropping it does not refill the bucket.
+    # Rate limit: the times at which tokens were taken, oldest first, at most `capacity` of them. The first
+    # may be later than the real time of that use (see `charge`).
     uses: tuple[int, ...] = ()
-    # Wait: its end. Renewal: when to renew. Rate limit (only `duplicate_limit`): the time at which the last
-    # certificate for these hosts is a third through its lifetime, or 0 if none was issued.
+    # Wait: its end. Renewal: when to renew. The record of a `duplicate_limit`: when a third of the lifetime
+    # of the newest certificate for its hosts is over, or 0 if none was issued.
     until: int = 0
     # Wait: how many consecutive attempts have failed.
     failures: int = 0
@@ -57,7 +58,7 @@ class StateRecord:
     text: str = ""
     # Order: its hosts. A host's wait: the DNS addresses that the host had when it failed.
     names: tuple[str, ...] = ()
-    # Order: the certificate's private key, encrypted for the ACME account's key.
+    # Order: the certificate's private key, encrypted with the public key of the ACME account.
     key: str = ""
 
     def shifted(self, seconds: int) -> "StateRecord":
@@ -111,7 +112,7 @@ def duplicate_limit(hosts: Iterable[str]) -> RateLimit:
 
 
 def replacement_limit(hosts: Iterable[str]) -> RateLimit:
-    """Orchestra's own limit of early renewals. It ends the loop if ARI always asks for an immediate one."""
+    """Orchestra's own limit of early renewals, in case ARI asks to renew every new certificate at once."""
     return RateLimit(
         f"replacements/{host_set_hash(hosts)}", 10, DAY, "early renewals of the same hosts in a day"
     )
@@ -128,8 +129,8 @@ def is_renewal(records: Records, hosts: Iterable[str]) -> bool:
 def is_renewal_due(records: Records, hosts: Iterable[str], now: int) -> bool:
     """Whether the last certificate for exactly these hosts is at least a third through its lifetime.
 
-    The caller may then order without checking `duplicate_limit`. That bucket gains a token every 34 hours,
-    which is less than a third of the lifetime of any certificate from Let's Encrypt.
+    The caller may then order without checking `duplicate_limit`, because its bucket cannot be empty. It gains
+    a token every 34 hours, and a third of the lifetime of any certificate from Let's Encrypt is longer.
     """
     return 0 < records.get(duplicate_limit(hosts).key, EMPTY_RECORD).until <= now
 
@@ -186,6 +187,7 @@ def free_at(records: Records, limit: RateLimit) -> int:
     full_at = 0
     for use in uses:
         full_at = max(full_at, use) + limit.refill_seconds
+    # The bucket has its first token when only `capacity - 1` refills remain. The result is one second later.
     return full_at - (limit.capacity - 1) * limit.refill_seconds + 1
 
 
@@ -196,7 +198,8 @@ def charge(records: Records, limits: Sequence[RateLimit], now: int) -> RecordCha
         before = records.get(limit.key, EMPTY_RECORD)
         uses = (*before.uses, now)
         while len(uses) > limit.capacity:
-            # Dropping the oldest use must not refill the bucket, so the next use is moved to a later time.
+            # The record drops its oldest use. If that use's token was not yet refilled at the next use, the
+            # next use is moved to the time of that refill, so that `free_at` still counts the wait.
             oldest = min(max(uses[1], uses[0] + limit.refill_seconds), now)
             uses = (oldest, *uses[2:])
         changes[limit.key] = replace(before, since=now, keep=max(before.keep, now + limit.seconds), uses=uses)

@@ -4,8 +4,8 @@
 
 - `routing` puts the routes of each Ingress into the route table, which is sent to the nodes' HTTP proxies.
 - `status` writes the proxies' addresses into the status of each Ingress, and its problems into Events.
-- `fronts` maintains the ports on which the proxies listen (their "fronts"), the default TLS certificate, and
-  the Service that gives these ports a load-balancer address.
+- `fronts` decides on which ports the proxies listen; such a port is called a "front". It also maintains the
+  default TLS certificate, and the Service that gives these ports a load-balancer address.
 """
 
 from collections.abc import Callable
@@ -22,7 +22,7 @@ from orchestra.control.edge.ingress.status import IngressStatusReconciler
 async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
     """Serves the Ingresses until it is cancelled.
 
-    edge: the route table and the other state that the controllers of HTTP routing share.
+    edge: the route table and other state, shared with the controllers of Gateways and of TLS certificates.
     caught_up: called once the table has the routes of all existing Ingresses.
     """
     # The object store, the informers and the settings that every controller gets.
@@ -38,14 +38,14 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
         # A Supervisor runs named tasks, and restarts a crashed one after a delay with jitter from `rng`.
         async with Supervisor("ingress", rng=context.objects.rng) as tasks:
             # There are two workers, so that the translation of a large Ingress does not delay small ones.
-            tasks.start("routing", Controller("ingress", routing, workers=2).run)
+            tasks.start("routing", Controller(name="ingress", reconciler=routing, workers=2).run)
             await routing.caught_up.wait()
             # Puts the ports and the default certificate into the route table, if any Ingress is served.
             fronts.update_table()
             caught_up()
             tasks.start("fronts", Controller("ingress", fronts, workers=2).run)
             tasks.start("status", Controller("ingress", status, context.settings.workers).run)
-            # Queues each new Ingress for its first status once the nodes serve its routes.
+            # Delays the first status of a new Ingress until the nodes' proxies have applied its routes.
             tasks.start("new", status.queue_new_when_applied)
             # Queues the Ingresses whose status is outdated because the proxies' addresses have changed.
             tasks.start("sweep", status.sweep)

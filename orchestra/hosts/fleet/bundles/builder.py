@@ -3,8 +3,8 @@
 The command `orchestra fleet`, which sets up a cluster on several hosts, sends the bundles to them. A
 "release" is one build of Orchestra's own code. A "bundle" is a release with the libraries for one platform,
 and with a Python if the host has no suitable one, so that the host needs no network, pip or venv. The code,
-the libraries and the Python are each a "part": a .tar.gz file that is named by a hash. HAProxy, with which
-nodes serve Ingresses and Gateways, is supplied as a part too.
+the libraries and the Python are each a "part": a .tar.gz file with a name that contains a hash. Equal names
+mean equal content. HAProxy, with which nodes serve Ingresses and Gateways, is supplied as a part too.
 """
 
 import asyncio
@@ -29,8 +29,8 @@ class BundleBuilder:
     """Builds the bundles of one release, once for each platform that a host has.
 
     `source` names a wheel or a checkout; if it is empty, the running Orchestra is packed. `cache` replaces
-    the default cache folder. `say` shows the user a line about a slow download. `debian` is the package
-    archive that HAProxy comes from. All methods raise OrchestraError.
+    the default cache folder. `say` prints a progress message for the user. `debian` is the Debian package
+    repository that HAProxy comes from. All methods raise OrchestraError.
     """
 
     def __init__(
@@ -86,9 +86,8 @@ class BundleBuilder:
             if arch not in self._haproxies:
                 try:
                     with self._workspace() as workspace:
-                        self._haproxies[arch] = BundlePart(
-                            *await newest_haproxy(arch, workspace, self._debian)
-                        )
+                        name, archive = await newest_haproxy(arch, workspace, self._debian)
+                        self._haproxies[arch] = BundlePart(name, archive)
                 except OrchestraError as error:
                     self._haproxies[arch] = error
         part_or_error = self._haproxies[arch]
@@ -113,13 +112,14 @@ class BundleBuilder:
             # If the host has its own Python, `for_host` replaces the "" with its path.
             python = "" if has_python else await pythons.python_for(platform, source.version, workspace)
             libraries = await wheels.pack_libraries(source, platform, workspace)
-            # Bytecode is included if the platform's Python can run what this process compiles. Only then does
-            # the archive of Orchestra's code depend on the Python version.
-            bytecode_version = platform.python if platform.runs_local_bytecode else False
-            code = workspace.cache_path("releases", (source.release, bytecode_version))
+            # The archive of Orchestra's code includes .pyc files if the host's Python has the same minor
+            # version as this process, which compiles them. Only then does the archive depend on that version.
+            with_bytecode = platform.runs_local_bytecode
+            cache_key = (source.release, platform.python if with_bytecode else False)
+            code = workspace.cache_path(kind="releases", key=cache_key)
             if not code.exists():
                 scratch_file = workspace.new_path()
-                await asyncio.to_thread(pack, scratch_file, source.files, platform.runs_local_bytecode)
+                await asyncio.to_thread(pack, scratch_file, source.files, with_bytecode)
                 # The cache keeps at most CACHED_ARCHIVES_MAX archives of Orchestra's code.
                 workspace.add_to_cache(scratch_file, code, CACHED_ARCHIVES_MAX)
         return Bundle(platform, BundlePart(source.release, code), libraries, python)

@@ -1,8 +1,8 @@
 """Admission of new pods by RuntimeClass: sets their overhead, node selector and tolerations.
 
 Nodes run every pod with Orchestra's built-in container runtime, whatever the class's handler is. So a pod is
-rejected if its handler promises stronger isolation than that runtime gives. The store's admission plugin for
-pods calls `admit`.
+rejected if its handler promises stronger isolation than that runtime gives. The API server calls `admit`
+before it stores a new pod.
 
 Source: Kubernetes' plugin/pkg/admission/runtimeclass.
 """
@@ -14,14 +14,15 @@ from orchestra.objects.kinds import POD
 from orchestra.objects.quantity import parse_quantity
 from orchestra.pb import core, meta, node
 
-# Handlers that Orchestra's own runtime satisfies: its own names, and runtimes with the same isolation.
+# Handlers that need no warning: Orchestra's runtime ("orchestra"), its two isolation modes ("host" and
+# "namespaces"), and ordinary OCI runtimes, to which it is equivalent.
 _SUPPORTED_HANDLERS = ("crun", "host", "namespaces", "orchestra", "runc", "youki")
 # Substrings that identify sandboxed runtimes, which give a pod its own kernel or virtual machine.
 _SANDBOX_MARKERS = ("firecracker", "gvisor", "kata", "krun", "runsc")
 
 
 def handler_warning(handler: str) -> str:
-    """Returns the warning for a RuntimeClass with this handler, or "" if nodes provide what it stands for.
+    """Returns the warning for a RuntimeClass with this handler, or "" if the handler is supported.
 
     A client gets the warning when it writes such a class, or creates a pod that names it.
     """

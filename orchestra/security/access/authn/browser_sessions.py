@@ -1,11 +1,12 @@
 """Login sessions of browsers for the dashboard.
 
 `orchestra dashboard` asks for a single-use code and puts it into a link. The browser then exchanges the code
-for a bearer token. Both have the form ID.SECRET, with the same ID but different secrets.
+for a bearer token, which "begins" the session. Both have the form ID.SECRET, with the same ID but different
+secrets.
 
 A session is a `Credential`, a record in the cluster's database, with its user's name and groups. So every
-master (control plane server) accepts it, and it ends when the user is revoked. It never outlasts the
-credential that requested it.
+master (control plane server) accepts it, and revoking the user's credentials removes it too. It never
+outlasts the credential that requested it.
 """
 
 import hmac
@@ -69,6 +70,7 @@ class BrowserSessions:
             groups=[group for group in user.groups if group != AUTHENTICATED],
             token_hash=token_hash(code),
             created_seconds=now,
+            # The credential first expires with the code. `begin` extends it to the session's `ends_seconds`.
             expires_seconds=min(now + CODE_SECONDS, ends),
             session=Credential.Session(ends_seconds=ends),
         )
@@ -78,9 +80,9 @@ class BrowserSessions:
             expired = [each for each in sessions if each.expires_seconds <= now][:_EXPIRED_MAX]
             own = [each for each in sessions if each.name == user.name and each.expires_seconds > now]
             own.sort(key=lambda each: (each.session.has_begun, each.created_seconds), reverse=True)
-            # This adds `new` and removes the listed sessions. It raises if the cluster has too many
-            # credentials.
-            return CredentialManager(cache).plan_addition(new, [*expired, *own[SESSIONS_MAX - 1 :]])
+            removed = [*expired, *own[SESSIONS_MAX - 1 :]]
+            # This raises if the cluster already has its maximum number of credentials.
+            return CredentialManager(cache).plan_addition(new, removed)
 
         await cache.change_credentials(plan)
         return code
@@ -93,10 +95,13 @@ class BrowserSessions:
         user = caller.user
         # `caller.credential` is the ID of the credential with which the caller has authenticated.
         own = self._cache.by_id.get(caller.credential)
-        # Two kinds of caller have no credential that could expire: UNSECURED, which is every caller in a
-        # cluster without access control, and a Unix user on the master's own machine. `caller.actor` is the
-        # authenticated user, which differs from `user` during impersonation.
-        if user == caller.actor and (user == UNSECURED or (not own and user.name.startswith(LOCAL_PREFIX))):
+        # `caller.actor` is the user who has authenticated, and `user` is the one it acts as.
+        is_impersonating = user != caller.actor
+        # In a cluster without access control, every caller is the user UNSECURED.
+        is_unsecured = user == UNSECURED
+        # A Unix user on the master's own machine needs no credential, and is named "system:local:...".
+        is_local_user = not own and user.name.startswith(LOCAL_PREFIX)
+        if not is_impersonating and (is_unsecured or is_local_user):
             return _NEVER
         if own is None or own.type != Credential.USER or own.HasField("session"):
             raise Forbidden(
@@ -117,7 +122,8 @@ class BrowserSessions:
 
     async def _find(self, token: str) -> Credential | None:
         """Returns the session of a token or a code. Another master may have stored it a moment ago."""
-        if token_id(token) and self._cached_session(token) is None:
+        is_well_formed = token_id(token) != ""
+        if is_well_formed and self._cached_session(token) is None:
             # Waits until the cache has every change that was stored so far.
             await self._cache.catch_up()
         return self._cached_session(token)

@@ -2,12 +2,14 @@
 
 A join token lets new machines join the cluster, as an agent (a node's kubelet) or as a master (a control
 plane server). The gRPC services in `api/grpc/security` and the signer of CertificateSigningRequests call this
-module. Each write is a function `plan`, which reads the cache and returns (credentials to write, credentials
-to remove). The cache runs it again after a conflict.
+module. A method changes credentials by passing a function `plan` to the cache's `change_credentials`. `plan`
+reads the cache and returns (credentials to write, credentials to remove), and is run again after a conflict.
 
-A credential stores only the ID and the hash of its bearer token. The field `token` of a node's credential is
-the ID of the join token that the node used. Its `version` identifies the set of CA certificates that the node
-has last reported to have, which changes when the cluster's CA is rotated.
+A credential stores only the ID and the hash of its bearer token. A node's credential has two further fields:
+
+- `token` is the ID of the join token that the node used.
+- `version` records which of the cluster's CA certificates the node has stored. It is empty until the node
+  first reports them, and changes when the node gets new ones in a rotation of the CA.
 """
 
 import os
@@ -64,7 +66,8 @@ class CredentialManager:
 
         def plan() -> CredentialChange:
             before = self.find_by_name(Credential.USER, new.name) if new.type == Credential.USER else []
-            # Expired credentials and browsers' login sessions do not keep the name taken. They are replaced.
+            # A name is free if it has only expired credentials and login sessions of the web dashboard. Those
+            # are removed.
             if any(not (0 < each.expires_seconds <= now or each.HasField("session")) for each in before):
                 raise AlreadyExists(
                     f'user "{new.name}" has credentials already: end them first with '
@@ -111,6 +114,7 @@ class CredentialManager:
     def plan_addition(self, new: Credential, removed: Sequence[Credential]) -> CredentialChange:
         """Returns the change that adds a credential and removes others, after checking the limit."""
         cache = self._cache
+        # `by_key` indexes the credentials by their public key.
         if new.id in cache.by_id or new.public_key in cache.by_key:
             raise AlreadyExists("somebody else has this key already: make a new one")
         if len(cache.by_id) - len(removed) >= CREDENTIALS_MAX:
@@ -137,7 +141,7 @@ class CredentialManager:
             if any(each.id == new.id for each in before):
                 return (), ()
             used = self._token_after_use(token)
-            # An empty `version` means that the node has joined, but has not yet reported its CA certificates.
+            # Whether another machine has just joined under this name, and has not reported since.
             is_reserved = any(
                 not each.version and each.created_seconds > new.created_seconds - _NAME_RESERVATION_SECONDS
                 for each in before
@@ -147,9 +151,10 @@ class CredentialManager:
                     f'another machine is node "{name}": give this one its own --name or, if it replaces that '
                     f"one, run `orchestra revoke node/{name}`"
                 )
-            # If an administrator adds the node, earlier credentials with its name stay valid. Should two
-            # agents then connect under that name, the second is refused while the first is connected.
-            written, removed = self.plan_addition(new, before if token else ())
+            # A join with a token replaces the earlier credentials of this name. If an administrator adds the
+            # node, they stay valid.
+            replaced = before if token else ()
+            written, removed = self.plan_addition(new, replaced)
             return [*written, *used], removed
 
         await self._cache.change_credentials(plan)
@@ -173,7 +178,7 @@ class CredentialManager:
         return [used]
 
     async def confirm_version(self, id_: str, version: str) -> None:
-        """Records the version of the cluster's CA certificates that a node has stored."""
+        """Records which of the cluster's CA certificates a node has stored. `id_` is its credential's ID."""
 
         def plan() -> CredentialChange:
             credential = self._cache.by_id.get(id_)
@@ -197,6 +202,7 @@ class CredentialManager:
         revoked = list[Credential]()
 
         def plan() -> CredentialChange:
+            # Only half of the limit, because each credential may add its join token to the removals.
             selected = [each for each in by_id.values() if should_revoke(each)][: _REMOVALS_MAX // 2]
             join_token_ids = {each.token for each in selected} & by_id.keys()
             return (), [*selected, *(by_id[id_] for id_ in join_token_ids)]
@@ -216,6 +222,7 @@ def _validate(wanted: Credential, ttl_seconds: int) -> None:
     for text in (wanted.name, *wanted.groups):
         if len(text) > _NAME_CHARS_MAX or not text.isprintable():
             raise BadRequest(f"a name has at most {_NAME_CHARS_MAX} printable characters, got {text[:64]!r}")
+        # SUPERUSERS is the group system:masters.
         if wanted.type == Credential.USER and (
             not text or (text.startswith("system:") and text != SUPERUSERS)
         ):

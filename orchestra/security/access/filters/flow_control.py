@@ -2,13 +2,15 @@
 
 `guard.py`, which applies access control to each request, passes it to `FlowControl.run`. The decisions are
 made by `Seats` and `Pacing` in `security/auth/flows`, and this module adds the futures and timers. A request
-first needs a seat, which is the permission to be in progress. It is then paced: each of its steps, from one
-suspension to the next, may be delayed so that its flow (usually one user's requests) takes only a fair share
-of the event loop's time.
+first needs a seat, which is the permission to be in progress.
 
-A "lane" is a rate limiter for that time. After a step, the lane that it used is blocked for a period in
-proportion to the step's duration. All flows share the main lane. Flows that have recently used little time
-may also use a second lane, and so overtake the steps that wait for the main one.
+Unlike in Kubernetes, the request is then also "paced", because all requests share one event loop. A "step" is
+the code that its coroutine runs from one suspension to the next. Each step may be delayed, so that the
+request's flow (usually one user's requests) takes only a fair share of the event loop's time.
+
+Each step runs in one of two "lanes", which are rate limiters: the longer a step has run, the longer the next
+step in the same lane must wait. All flows share the main lane. Flows that have recently used little time may
+also use the second lane, and so overtake the steps that wait for the main one.
 """
 
 import asyncio
@@ -55,8 +57,7 @@ class _Request(Ticket, FlowAccount):
     """A request's queuing state (`Ticket`), and the hooks for the code that serves it (`FlowAccount`).
 
     That code finds this object in CURRENT_FLOW_ACCOUNT. It calls `release_seat` before a long wait, such as
-    for a webhook. After work in a thread, it calls `charge`, which counts the time since `began` as used by
-    the request's flow. The property `caller` identifies that flow.
+    for a webhook.
     """
 
     __slots__ = ("_control",)
@@ -67,12 +68,14 @@ class _Request(Ticket, FlowAccount):
 
     @property
     def caller(self) -> object:
+        """A key that is equal for all requests of the same flow."""
         return id(self.flow)
 
     def release_seat(self) -> None:
         self._control.unseat(self)
 
     def charge(self, began: float) -> None:
+        """Counts work in a thread, from the monotonic time `began` until now, as time used by the flow."""
         pacing = self._control.pacing
         pacing.charge(self.flow, pacing.main, began, time.monotonic())
 
@@ -89,7 +92,8 @@ class FlowControl:
         self._classifier: FlowClassifier | None = None
         # Fires when the next delayed step is due.
         self._step_timer: asyncio.TimerHandle | None = None
-        # Fires periodically while requests wait for a seat, to free the seats of requests that wait for I/O.
+        # Fires periodically while requests wait for a seat. A request that has a seat, but has waited for I/O
+        # for IDLE_SECONDS, then loses its seat to one of them and continues without one.
         self._idle_timer: asyncio.TimerHandle | None = None
 
     def attach(self, cache_of: Callable[[Any], Informer]) -> None:
@@ -104,8 +108,7 @@ class FlowControl:
     def _configure(self) -> FlowClassifier:
         schemas = DEFAULT_FLOW_SCHEMAS
         levels = DEFAULT_PRIORITY_LEVELS
-        # An informer is true if it has at least one object.
-        if self._caches and all(self._caches):
+        if self._caches and all(len(cache) > 0 for cache in self._caches):
             schemas = _with_mandatory(self._caches[0], DEFAULT_FLOW_SCHEMAS)
             levels = _with_mandatory(self._caches[1], DEFAULT_PRIORITY_LEVELS)
         self._seats.configure(levels.values())
@@ -129,7 +132,8 @@ class FlowControl:
         """
         now = time.monotonic()
         if flow_class.level == EXEMPT:
-            # `Pacing` gives a flow more time while there are no other requests, so it must know of this one.
+            # An exempt request is not paced. But `Pacing` relaxes its limit while only one flow is active, so
+            # it must know that this request is active too.
             self.pacing.note_exempt(now)
             return await serve()
         flow = self._seats.get_flow(flow_class.level, flow_class.flow_of(user, attributes), now)
@@ -183,7 +187,7 @@ class FlowControl:
     def _paced(self, request: Ticket, work: Coroutine[Any, Any, T]) -> Generator[Any, None, T]:
         """Awaits `work`, times each of its steps, and delays a step while no lane of `Pacing` is free.
 
-        For `work`, such a delay looks like a busy event loop. A cancellation reaches it without delay.
+        `work` does not see the delay: it is only resumed later. A cancellation reaches it without delay.
         """
         pacing = self.pacing
         flow = request.flow
@@ -193,7 +197,7 @@ class FlowControl:
             lane = pacing.free_lane(flow, began)
             if lane is None and error is None:
                 try:
-                    yield from self._wait_for_loop(request).__await__()
+                    yield from self._wait_for_lane(request).__await__()
                 except BaseException as raised:  # noqa: BLE001 - it is thrown into `work` below
                     error = raised
                 began = time.monotonic()
@@ -212,11 +216,11 @@ class FlowControl:
                 yield awaited
             except BaseException as raised:  # noqa: BLE001 - the next iteration throws it into `work`
                 error = raised
-            # A failed future refers to this frame through its error's traceback. That cycle would keep the
-            # request's data in memory until a full garbage collection, which is a long pause.
+            # If the future `awaited` has failed, its error's traceback refers to this frame. That reference
+            # cycle would keep the request's data in memory until a full garbage collection.
             del awaited
 
-    async def _wait_for_loop(self, request: Ticket) -> None:
+    async def _wait_for_lane(self, request: Ticket) -> None:
         wakeup = request.wakeup = asyncio.get_running_loop().create_future()
         # `idle_since` is when the request began to wait for I/O. A delayed step must not count as idle.
         request.idle_since = math.inf
@@ -236,7 +240,8 @@ class FlowControl:
             return
         now = time.monotonic()
         if due - now < _TIMER_SECONDS:
-            _wake(self.pacing.resume(now))
+            next_request = self.pacing.resume(now)
+            _wake(next_request)
         else:
             self._step_timer = asyncio.get_running_loop().call_later(due - now, self._step_is_due)
 

@@ -235,7 +235,7 @@ def _merge_manifest(
     scale, packed_managed_fields = recording.apply_to_scale(
         scope, old, scaling.scale_of(old, view), config, force=force
     )
-    new = scaling.with_scale(old, scale, current_replicas=None, form=view)
+    new = scaling.with_scale(old, scale, current_replicas=None, version=view)
     new.metadata.name = scale.metadata.name
     new.metadata.namespace = scale.metadata.namespace
     return new, packed_managed_fields

@@ -154,7 +154,7 @@ def patched_scale(
     )
     if write_options.strict:
         check_same_name(scale.metadata, old.metadata)
-    return with_scale(old, scale, current_replicas=None, form=write_options.view)
+    return with_scale(old, scale, current_replicas=None, version=write_options.view)
 
 
 def _apply_patch(

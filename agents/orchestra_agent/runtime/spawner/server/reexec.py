@@ -1,8 +1,9 @@
-"""Upgrades the spawner, the parent of all containers, in place: its process executes another version's code.
+"""Upgrades the spawner, the process that starts a node's containers and is their parent, in place.
 
-execve(2) keeps the process, and with it its children, namespaces and file descriptors, so containers notice
-nothing. The spawner's state is passed in a memfd, as text in the format of `spawner/state.py`. With the
-argument `rehearse` the new version only checks that it can read the state, and with `resume` it takes over.
+The spawner calls execve(2) on another version of itself. That keeps the process, and with it its children,
+namespaces and file descriptors, so containers notice nothing. The spawner's state is passed as text in a
+memfd. With the argument `rehearse` the new version only checks that it can read the state, and with `resume`
+it takes over.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ import sys
 from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.linux.descriptors import open_descriptors
 
-# The spawner ignores these, because a stray signal must not end every container. `daemon.py` handles SIGTERM.
+# The spawner always ignores these signals, because its death would also end every container.
 IGNORED_SIGNALS = (
     signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGALRM, signal.SIGUSR1, signal.SIGUSR2,
     signal.SIGVTALRM, signal.SIGPROF, signal.SIGIO, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU,
