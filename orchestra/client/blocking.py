@@ -5,8 +5,11 @@ tries short commands such as `orchestra get pods` with a `BlockingReader`. It ha
 and the command falls back to `Client` for everything else.
 
 A master is an API server of the cluster. In the gRPC metadata of a response, it sends warnings for the user
-under the key WARNING, and its clock's time under MASTER_TIME. A kind is given as a `Kind` or as a resource
-name.
+under the key WARNING, and its clock's time under MASTER_TIME.
+
+A kind is given as a `Kind` or as a resource name. The type variable `ObjectOrAnyT` is the class of a `Kind`'s
+objects, or `Any` for a name. The `api.Encoded*` messages have the wire format of the normal requests and
+responses, but can be imported without the protobuf classes of all kinds.
 """
 
 import time
@@ -43,8 +46,8 @@ class BlockingReader:
     The methods are coroutines so that code written for Client can call them, but they block and never
     suspend.
 
-    Each read raises BlockingCallError where Client would try another master, read a second page, pass on a
-    warning or raise an ApiError. The caller then repeats the read with a Client.
+    A read raises BlockingCallError if it fails, if the result has a second page, or if the response has a
+    warning. The caller then repeats the read with a Client, which handles those cases.
     """
 
     def __init__(self, target: str, credentials: Credentials = NO_CREDENTIALS) -> None:
@@ -125,7 +128,7 @@ class BlockingReader:
 
             failed = CallError(failure.code, str(failure), trailing_metadata=failure.metadata)
             error = from_call_error(failed, self._target)
-            # `not_done` means that the request certainly had no effect.
+            # `not_done` is true if the server has certainly not executed the request, so it can be repeated.
             if error.not_done and not has_started:
                 raise
             raise error from None
@@ -143,7 +146,8 @@ class BlockingReader:
 
     def _metadata(self) -> tuple[tuple[str, str], ...]:
         if "," in self._target:
-            # This tells a master that cannot serve the call to fail fast, since the client has alternatives.
+            # This metadata entry asks a master that cannot serve the call right now to fail it instead of
+            # waiting, so that the client can try another master.
             return (*self._credentials.metadata(), HAS_OTHER_MASTERS)
         return self._credentials.metadata()
 
@@ -192,5 +196,6 @@ def _decode(kind: Kind | str, encoded: api.EncodedObject) -> Any:
     from orchestra.client.custom_forms import from_message
     from orchestra.pb.api_v1_custom_pb2 import CustomObject
 
-    # This returns an object for a custom `Kind`, and a manifest (a dictionary) for a resource name.
+    # This is a custom resource. It is returned as a dictionary if `kind` is a string, and otherwise as a
+    # `ParsedObject`, which has a `metadata` message like a built-in object.
     return from_message(CustomObject.FromString(field.data), kind)

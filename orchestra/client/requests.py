@@ -7,6 +7,7 @@ the message in the field `custom`.
 
 Callers pass a custom resource as a manifest (a dictionary), or as a `ParsedObject`, which has its metadata as
 a protobuf message and its other fields as JSON. A `CustomKind` is one served version of a custom kind.
+`ObjectOrAnyT` is a type variable for an object's class. It is `Any` if the caller names the kind by a string.
 """
 
 from collections.abc import Mapping
@@ -23,12 +24,14 @@ from orchestra.pb import api_v1_pb2 as api
 def kind_fields(kind: Kind | str) -> dict[str, Any]:
     """Returns the request field that identifies a kind, as keyword arguments.
 
-    A built-in kind is resolved here to its number in the enum `api.Kind`. A custom kind is sent by its name
-    with a domain, such as `widgets.example.com`, for the server to resolve. Raises: NotFound.
+    A built-in kind is resolved here to its number in the enum `api.Kind`. A custom kind is sent as a name
+    that includes its API group, such as `widgets.example.com`, for the server to resolve. Raises: NotFound.
     """
     if isinstance(kind, CustomKind):
-        # This name includes the version, as in `widgets.v1.example.com`.
+        # `served` is the server's description of the kind. Its `resource` is like `widgets.v1.example.com`.
         return {"resource": kind.served.resource}
+    # A custom kind's group always contains a dot, but so do some built-in ones. `kind_named` finds only
+    # built-in kinds, such as `ingresses.networking.k8s.io`.
     if isinstance(kind, str) and kind.count(".") > 1 and kind_named(kind) is None:
         return {"resource": kind}
     return {"kind": kind_of_argument(kind).number}

@@ -1,8 +1,8 @@
 """The `StoreBackend` for an external etcd cluster (`--store=etcd://...`).
 
-A `StoreBackend` gives a master its key-value store and the election of the leader (the master that runs the
-controllers). `run.py` calls `open_etcd`. All objects are in etcd, and a master's own disk holds only its
-cryptographic keys and the container images that were pushed to the built-in registry.
+A `StoreBackend` gives a master (a control plane server) its key-value store and the election of the leader,
+the master that runs the controllers. `run.py` calls `open_etcd`. All objects are in etcd. A master's own disk
+holds only its cryptographic keys and the images that were pushed to Orchestra's built-in image registry.
 
 With the embedded store, the masters form a Raft group. On etcd they do not: they elect the leader through a
 key in etcd, and each running master announces its API address in another key (`MasterPresence`).
@@ -120,11 +120,11 @@ class EtcdBackend:
         """Adds nothing: etcd serves its own metrics."""
 
     async def failed(self) -> None:
-        """Never returns: an etcd cluster that does not answer may recover."""
+        """Waits for a permanent failure of the store. It never returns, because etcd may always recover."""
         await asyncio.get_running_loop().create_future()
 
     def set_cold(self, cold: bool) -> None:
-        """Does nothing. Only the embedded store's election prefers masters whose informers have synced."""
+        """Does nothing: the election on etcd ignores `cold`, which means that informers are still syncing."""
 
     async def transfer_leadership(self) -> None:
         """Withdraws this master's address, which removes it from the Service `kubernetes`.
@@ -147,8 +147,10 @@ async def open_etcd(settings: MasterSettings) -> EtcdBackend:
                 await EtcdStore.open(settings.etcd, access=settings.etcd_access)
             )
         except StoreUnavailable as error:
-            # NotProposed is raised for refused credentials or a TLS problem, and then names the cause itself.
-            hint = "" if isinstance(error, NotProposed) else UNREACHABLE_HINT
+            # While connecting, NotProposed means refused credentials or a TLS problem, which its message
+            # names.
+            is_cause_known = isinstance(error, NotProposed)
+            hint = "" if is_cause_known else UNREACHABLE_HINT
             scheme = "https" if settings.etcd_access.tls else "etcd"
             raise OrchestraError(f"--store={scheme}://{','.join(settings.etcd)}: {error}{hint}") from error
         port = int(settings.listen.rpartition(":")[2])

@@ -1,8 +1,8 @@
 """Finds the node's IP address (its InternalIP), and follows changes of the machine's addresses and routes.
 
 Unless the user sets an address, it is the source address of the route to the masters (control plane servers).
-The agent (the node's daemon, like the kubelet) creates one `NodeAddress`, which its network code and its
-reports of the Node's status read.
+The node agent (Orchestra's kubelet) creates one `NodeAddress`, and uses it for networking and for the Node's
+status.
 
 Source: rtnetlink(7); ipv6(7) and RFC 5014 for the choice between stable and temporary IPv6 addresses.
 """
@@ -84,8 +84,9 @@ async def _address_changes() -> AsyncIterator[asyncio.Event]:
     changed = asyncio.Event()
 
     def notified(message: bytes) -> None:
-        # The masters may share a virtual IP for the API, which one of them holds at a time and renews twice a
-        # second. It is never the node's address.
+        # A master on this machine may hold the floating IP address of the API. It refreshes that address
+        # twice a second, each time with a notification. Those are ignored, because it is never the node's
+        # address.
         if not is_about_virtual_ip(message):
             changed.set()
 
@@ -100,11 +101,12 @@ async def _address_changes() -> AsyncIterator[asyncio.Event]:
 
 
 class NodeAddress:
-    """The IP address at which this node's pods and node ports answer.
+    """The node's IP address, which its Node object reports as the InternalIP.
 
     `configured` is the address that the user has set; "" to use the source address towards the masters.
-    `former` is the node's address before the agent restarted. `idle` is whether no container is running yet.
-    An idle node that finds no address uses 127.0.0.1 after 20 s, so that its pods can run.
+    `former` is the node's address before the agent restarted. `idle` is false if containers from before that
+    restart are still running. An idle node that finds no address uses 127.0.0.1 after 20 s, so that its pods
+    can run.
     """
 
     def __init__(
@@ -125,6 +127,8 @@ class NodeAddress:
         """Determines the address when the agent starts."""
         self._set_address(await self._detect())
         if not self.assigned.is_set():
+            # A pod that shares the node's network and has containerPorts listens on this address, so its
+            # start is delayed until `assigned` is set.
             log.warning(
                 "this machine does not have the node's address yet: pods that declare ports wait for it",
                 address=self._configured or "any",
@@ -137,13 +141,14 @@ class NodeAddress:
         found = await asyncio.to_thread(source_address, self._masters)
         if found:
             return found
-        # No route to a master, or no DNS: the former address may still work.
-        usable = self.value != LOOPBACK or self._on_loopback
-        return self.value if usable and is_assigned(self.value) else ""
+        # No route to a master, or no DNS: keep the previous address if the machine still has it. But
+        # 127.0.0.1 is only a placeholder until the node has fallen back to it.
+        is_placeholder = self.value == LOOPBACK and not self._on_loopback
+        return self.value if not is_placeholder and is_assigned(self.value) else ""
 
     def _set_address(self, found: str) -> None:
         if not found:
-            # `value` stays, because programs that listen on it work again when the address comes back.
+            # Keep `value`: if the machine gets that address back, sockets that are bound to it work again.
             self.assigned.clear()
             return
         self._may_use_loopback = False

@@ -3,9 +3,9 @@
 It has nothing to do with the Raft leader. Each candidate creates the key NAME/LEASE_ID, and the candidate
 with the oldest key leads. `concurrency.py` has the parts that it shares with the Lock service.
 
-A `Txn` takes the comparisons, the operations for success, and the operations for failure. `created_at`
-compares a key's create revision, which is 0 if the key does not exist. If the store refuses a request, such
-as a put with an unknown lease, `as_unknown_errors` reports that with the gRPC code UNKNOWN, as etcd does.
+A `Txn` is etcd's transaction. In it, `created_at` tests that a key has a given create revision, which is 0 if
+the key does not exist. If the store refuses a request, such as a put with an unknown lease,
+`as_unknown_errors` reports that with the gRPC code UNKNOWN, as etcd does.
 """
 
 from orchestra.aio.rpc.contract import Context
@@ -38,7 +38,7 @@ class ElectionService:
     """Implements the Election service. Its methods raise EtcdError and the store's errors."""
 
     def __init__(self, backend: Backend, headers: HeaderFactory, rng: RandomBits) -> None:
-        # `backend` is this server's member of the Raft group, with its replica of the key-value store.
+        # `backend.store` is the key-value store that this server offers through etcd's API.
         # `headers` builds the ResponseHeader of each response, and `rng` generates the ids of leases.
         self._rng = rng
         self._store = backend.store
@@ -55,20 +55,25 @@ class ElectionService:
         key = prefix + format(lease, "x").encode()
         with as_unknown_errors():
             result = await self._store.txn(
-                Txn((created_at(key, 0),), (Put(key, request.value, lease),), (Range(key),))
+                Txn(
+                    compare=(created_at(key, revision=0),),
+                    success=(Put(key, request.value, lease),),
+                    failure=(Range(key),),
+                )
             )
         own_revision = result.revision
         try:
             if not result.succeeded:
                 # The caller is already a candidate with this lease, and keeps its place in the queue.
-                # This is the result of the Range above, the transaction's operation number 0.
-                existing = range_result_at(result, 0).kvs[0]
+                existing = range_result_at(result, index=0).kvs[0]
                 own_revision = existing.create_revision
                 if existing.value != request.value:
                     await self._proclaim(key, own_revision, lease, request.value)
+            # Wait until all older keys under the prefix have been deleted.
             await wait_for_predecessors(self._store, prefix, own_revision)
         except BaseException:
-            # Withdraw the candidate: delete its key, unless that has been created again since.
+            # Withdraw the candidate by deleting its key. `guards` are the conditions of that delete: they
+            # spare a newer key of the same name.
             await clean_up(self._store, DeleteRange(key), guards=(created_at(key, own_revision),))
             raise
         leader = pb.LeaderKey(name=request.name, key=key, rev=own_revision, lease=lease)
@@ -97,7 +102,7 @@ class ElectionService:
         leader = request.leader
         with as_unknown_errors():
             result = await self._store.txn(
-                Txn((created_at(leader.key, leader.rev),), (DeleteRange(leader.key),))
+                Txn(compare=(created_at(leader.key, leader.rev),), success=(DeleteRange(leader.key),))
             )
         return pb.ResignResponse(header=self._headers.at_revision(result.revision))
 
@@ -144,7 +149,7 @@ class ElectionService:
         """Sets the value of a candidate's key if that key still exists. Returns the write's revision."""
         with as_unknown_errors():
             result = await self._store.txn(
-                Txn((created_at(key, create_revision),), (Put(key, value, lease),))
+                Txn(compare=(created_at(key, create_revision),), success=(Put(key, value, lease),))
             )
         if not result.succeeded:
             raise EtcdError(ELECTION_NOT_LEADER)

@@ -19,7 +19,7 @@ class HeaderFactory:
         self.member_id = status.id
         # A message that is reused to encode headers. Any response type would do, because all of them have
         # their header in field 1.
-        self._response = pb.PutResponse(header=self.at_revision(0, 0))
+        self._response = pb.PutResponse(header=self.at_revision(revision=0, term=0))
         self._header = self._response.header
         # The revision, the term and the bytes of the header that was encoded last.
         self._encoded = (-1, -1, b"")
@@ -45,11 +45,14 @@ class HeaderFactory:
         return self.at_revision(self._store.revision)
 
     def without_revision(self) -> pb.ResponseHeader:
-        """Returns a header with revision 0, as etcd sends for membership calls and for compacted watches."""
+        """Returns a header with revision 0, which etcd sends in some responses, such as MemberList's."""
         return self.at_revision(0)
 
     def encoded(self, revision: int) -> bytes:
-        """Returns a header as the first field of an encoded response. The last result is cached."""
+        """Returns a serialized response that has only a header. The last result is cached.
+
+        The caller can append the bytes of the response's other fields, as protobuf's wire format allows.
+        """
         term = self._backend.term
         cached_revision, cached_term, cached_data = self._encoded
         if cached_revision == revision and cached_term == term:

@@ -2,11 +2,13 @@
 
 `server.py` looks up each request here, and discovery and OpenAPI list the routes. The routes of stored kinds
 are derived from the store's registry of kinds, which changes with the CustomResourceDefinitions.
-`assembly.py`, which sets up the REST API, adds all others. A `Resource` is a kind as it is served in one API
-group and version, and its `stored` attribute is the kind under which the objects are stored.
+`assembly.py`, which sets up the REST API, adds all others.
 
-A `RestRoute` has an API version, a name such as `pods` or `pods/log`, the kind of the objects in its requests
-and responses, a function that returns that kind's protobuf class, and a handler for each verb.
+A `Resource` is a kind in one API group and version. Several can share their objects, as Events do in v1 and
+in events.k8s.io/v1. Their attribute `stored` is then the same `Kind`.
+
+A `RestRoute` is one resource or subresource. Its first arguments are the API version, a name such as `pods`
+or `pods/log`, the kind of its request and response bodies, and a function that returns their protobuf class.
 """
 
 import asyncio
@@ -44,7 +46,7 @@ class NonResourceRoute(NamedTuple):
 class Routes:
     """Finds the route of a request.
 
-    A kind's routes are built when they are first needed, because that imports the kind's modules.
+    A kind's routes are built at their first use, because that imports the Python code for that kind.
     """
 
     def __init__(self, objects: ObjectStore, watches: Watches, aggregator: Aggregator) -> None:
@@ -52,7 +54,7 @@ class Routes:
         self.aggregator = aggregator
         # The registry of all kinds that are served now.
         self.kinds = objects.kinds
-        # Keeps the registry in step with the CustomResourceDefinitions.
+        # The cache of the CustomResourceDefinitions, which adds their kinds to the registry.
         self.defined = objects.defined
         self._reading = ReadHandlers(objects)
         self._writing = WriteHandlers(objects)
@@ -107,7 +109,7 @@ class Routes:
         return [path for path in self._non_resource_routes if path != "/" and path[-1] != "*"]
 
     async def all(self, group: str | None = None) -> Sequence[RestRoute]:
-        """Returns every route, or those of one group. Yields to the event loop before it loads a kind."""
+        """Returns every route, or those of one group. Other tasks can run while it builds them."""
         built: list[RestRoute] = []
         for resource in self.kinds.resources(group):
             if resource.stored not in self._built:
@@ -145,7 +147,8 @@ class Routes:
             # The target is the parsed path of the request.
             target = call.target
             route = self.find(target.group, target.version, target.plural, target.subresource)
-            # The same Resource object means that the definition has not changed, so the error stands.
+            # `call.resource` is the Resource of the failed attempt. If the new route has the same one, the
+            # definition has not changed, so the error stands.
             if route is None or route.resource is call.resource or route.namespaced != call.route.namespaced:
                 raise
         call.route = route
@@ -188,8 +191,8 @@ class Routes:
         served = [verb for verb in resource.verbs if (kind, verb) != (NAMESPACE, "deletecollection")]
         yield object_route(resource.plural, {verb: verbs[verb] for verb in served})
         subresources = ["status"] if resource.has_status else []
-        # A strategy is the class with the behavior that is specific to a kind. It lists the kind's further
-        # subresources, such as `finalize`.
+        # As in kube-apiserver, a strategy has the behavior that is specific to one kind. It lists the kind's
+        # other subresources, such as a Namespace's `finalize`.
         subresources += strategy_of(kind).subresources
         for subresource in subresources:
             served = ["update"] if subresource == "finalize" else ["get", "patch", "update"]

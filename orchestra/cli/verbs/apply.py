@@ -2,8 +2,7 @@
 
 `Applier` reads the manifests and sends each object, by client-side or server-side apply. `ChangePrinter`
 prints the result for each object, and knows the --dry-run mode: `is_client_dry_run` or `is_server_dry_run`.
-`Reported` is an exception with error messages that are already formatted. A `Session` is one run of the
-command, with its parsed `options` and its API `client`.
+A `Session` is one run of the command, with its parsed `options` and its API `client`.
 """
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, NotFound, Reported, Unavailable, UsageError
@@ -30,11 +29,11 @@ from orchestra.objects.kinds import SERVICE, ApiObject, kind_of
 async def _apply(session: Session) -> int:
     changes = ChangePrinter(session)
     applier = await Applier.read(session)
-    # This is empty without --prune.
+    # The kinds of objects that --prune may delete. Empty without that flag.
     pruned_kinds = await pruning.kinds_to_prune(session)
-    # `loaded` has all objects of the manifests, and in `problems` an error message for each mistake in them.
-    # `objects` has those that match --selector, in the order to apply them: Namespaces, CRDs, others.
+    # `loaded.objects` has all objects of the manifests, and `loaded.problems` a message for each error there.
     loaded = applier.loaded
+    # The objects that match --selector, in the order to apply them: Namespaces, CRDs, others.
     objects = applier.objects
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to apply")
@@ -53,11 +52,14 @@ async def _apply(session: Session) -> int:
 
         # Wait for Services last. If pods fail, the error from waiting for their workload says why.
         for obj in sorted(objects, key=lambda obj: kind_of(obj) is SERVICE):
-            # Progress lines are dropped, and only warnings are printed.
             await wait_for_object(
-                session.client, obj, lambda _: None, session.warn, seconds=session.options.timeout
+                session.client, obj, show=_drop_progress, say=session.warn, seconds=session.options.timeout
             )
     return 1 if error_lines else 0
+
+
+def _drop_progress(line: str) -> None:
+    """Ignores a progress line, so that --wait prints only warnings."""
 
 
 async def _apply_object(
@@ -84,6 +86,7 @@ async def _apply_object(
             changes.report(applied, outcome)
             return []
         except (ApiError, Reported) as error:
+            # `Reported` carries error messages that are already formatted for the user.
             if isinstance(error, Unavailable | DeadlineExceeded):
                 # Without a server, the remaining objects would fail too.
                 raise
@@ -104,7 +107,7 @@ COMMANDS = (
             SELECTOR,
             DRY_RUN,
             OUTPUT,
-            MANAGED_FIELDS,
+            MANAGED_FIELDS,  # The flag --show-managed-fields.
             FIELD_MANAGER,
             SERVER_SIDE,
             FORCE_CONFLICTS,

@@ -67,7 +67,7 @@ def _line_range(session: Session) -> _LineRange:
         raise UsageError(f"--since-time: {error}") from None
     seconds = None
     if "since" in session.given_flags:
-        # The flag's value is in seconds. It is rounded up to a whole number, so that no line is missing.
+        # `options.since` is in seconds. Round it up, because the API takes only whole seconds.
         seconds = -(-int(options.since * 1000) // 1000)
         if seconds <= 0:
             raise UsageError("--since must be greater than 0")
@@ -83,6 +83,7 @@ async def _find_pods(session: Session) -> tuple[list[core.Pod], list[str]]:
             raise UsageError("only a selector (-l) or a POD name is allowed")
         answer = await session.client.list(POD, session.namespace, labels=options.selector)
         if not answer.items:
+            # `settings` has the namespace from -n or from the kubeconfig.
             session.warn(f"No resources found in {session.settings.namespace} namespace.")
         return list(answer.items), []
     if not words or len(words) > 2:
@@ -100,8 +101,8 @@ async def _find_pods(session: Session) -> tuple[list[core.Pod], list[str]]:
             if isinstance(obj, JOB.message)
             else await newest_job(session.client, cast("batch.CronJob", obj))
         )
-        # These are the Job's pods: those that have run come first, the newest at the front. If none has run
-        # yet, the call waits briefly for one to start.
+        # These are all of the Job's pods, sorted so that the first is the newest one that has started. If
+        # none has started yet, the call waits briefly for that.
         pods = await pods_with_logs(session.client, job)
         if pods:
             # A container that could not start has an empty log, which would not show the reason.
@@ -188,7 +189,7 @@ async def _logs(session: Session) -> int:
             f"{options.max_log_requests}, use --max-log-requests to increase the limit"
         )
     prefixed = options.prefix or options.all_pods
-    # The writer passes the log's bytes to standard output, which is a text stream.
+    # `session.out` is standard output as a text stream, but logs are bytes.
     sink = ByteWriter(session.out)
     if options.follow and len(sources) > 1:
         return await _follow_all(session, sink, sources, line_range, prefixed)
@@ -236,9 +237,10 @@ COMMANDS = (
         (
             Flag("all-containers", "Print the logs of all containers of the pod.", type="bool"),
             Flag("all-pods", "Print the logs of all pods of the workload. Implies --prefix.", type="bool"),
-            Flag("container", "The container's name.", "c"),
-            Flag("follow", "Keep printing new lines as they are written.", "f", type="bool"),
+            Flag("container", "The container's name.", short="c"),
+            Flag("follow", "Keep printing new lines as they are written.", short="f", type="bool"),
             Flag("ignore-errors", "Do not fail if a container's log cannot be read.", type="bool"),
+            # With `bits=64`, a flag accepts the range of an int64 instead of an int32.
             Flag("limit-bytes", "The maximum number of bytes to print.", type="int", bits=64),
             Flag(
                 "max-log-requests",
@@ -247,7 +249,7 @@ COMMANDS = (
                 default=5,
             ),
             Flag("prefix", "Print the pod and the container before each line.", type="bool"),
-            Flag("previous", "Print the log of the container's previous run.", "p", type="bool"),
+            Flag("previous", "Print the log of the container's previous run.", short="p", type="bool"),
             SELECTOR,
             Flag("since", "Only lines newer than a duration (5s, 2m, 3h).", type="duration"),
             Flag("since-time", "Only lines newer than a time (RFC 3339)."),

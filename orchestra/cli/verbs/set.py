@@ -1,8 +1,8 @@
 """Implements `orchestra set image`, `resources`, `selector` and `serviceaccount`, which work like kubectl's.
 
 Each subcommand defines a function that changes an object in place. `change_all` fetches the named objects,
-calls that function on each, and sends the difference as a patch. Its last argument is printed after each
-changed object's name. `set env` is in `set_env.py`.
+calls that function on each, and sends the difference as a patch. It prints each changed object's name and the
+`action`, as in "deployment.apps/web image updated". `set env` is in `set_env.py`.
 
 A `Session` is one run of a command, with its flags' values (`options`) and its positional `arguments`. FLAGS
 are the flags that all subcommands have, such as -f and --dry-run, and TARGETS_USAGE is the synopsis of the
@@ -32,8 +32,8 @@ from orchestra.objects.selectors import parse_label_selector
 
 async def _set_image(session: Session) -> int:
     # `edits.set` has the arguments of the form KEY=VALUE, and `edits.remove` those of the form KEY-.
-    # "container" is what error messages call a KEY.
-    object_words, edits = split_names_and_edits(session.arguments, "container")
+    # `noun` is used only in error messages.
+    object_words, edits = split_names_and_edits(session.arguments, noun="container")
     if edits.remove or not edits.set or not all(edits.set.values()):
         raise UsageError("name each image as CONTAINER=IMAGE, or as '*=IMAGE' for all containers")
     if "*" in edits.set and len(edits.set) > 1:
@@ -45,7 +45,7 @@ async def _set_image(session: Session) -> int:
             for container in containers_of(obj, name):
                 container.image = image
 
-    return await change_all(session, object_words, change, "image updated")
+    return await change_all(session, object_words, change, action="image updated")
 
 
 def _parse_quantities(text: str, flag: str) -> dict[str, str | None]:
@@ -72,11 +72,12 @@ async def _set_resources(session: Session) -> int:
                 quantities = getattr(container.resources, field)
                 for name, amount in amounts.items():
                     if amount is not None:
+                        # A Quantity message keeps its text, such as "200m", in the field `string`.
                         quantities[name].string = amount
                     elif name in quantities:
                         del quantities[name]
 
-    return await change_all(session, session.arguments, change, "resource requirements updated")
+    return await change_all(session, session.arguments, change, action="resource requirements updated")
 
 
 def _split_last_argument(session: Session, description: str) -> tuple[list[str], str]:
@@ -101,7 +102,7 @@ async def _set_selector(session: Session) -> int:
         obj.spec.selector.clear()
         obj.spec.selector.update(labels)
 
-    return await change_all(session, object_words, change, "selector updated")
+    return await change_all(session, object_words, change, action="selector updated")
 
 
 async def _set_service_account(session: Session) -> int:
@@ -110,7 +111,7 @@ async def _set_service_account(session: Session) -> int:
     def change(obj: ApiObject) -> None:
         pod_spec_of(obj).serviceAccountName = account
 
-    return await change_all(session, object_words, change, "serviceaccount updated")
+    return await change_all(session, object_words, change, action="serviceaccount updated")
 
 
 _SERVICE_ACCOUNT = Command(

@@ -1,9 +1,9 @@
-"""Handles the restricted node labels of a fleet's inventory, which only an administrator may set.
+"""Handles the node labels that only an administrator may set, for `orchestra fleet`.
 
-The inventory is the file that lists the hosts for `orchestra fleet`. It may list labels for each host's Node.
-As with Kubernetes' NodeRestriction, a node's agent may not set labels such as
-`node-role.kubernetes.io/worker` on itself. So `plans.py` keeps those out of the agent's configuration, and
-`launch.py` patches the Node with an administrator's rights.
+That command installs a cluster on the hosts listed in an inventory file, which may give labels for each
+host's Node. As with Kubernetes' NodeRestriction, the node agent (Orchestra's kubelet) may not set restricted
+labels, such as `node-role.kubernetes.io/worker`, on its own Node. So the command leaves those out of the
+agent's flags, and patches the Node itself, with an administrator's rights.
 """
 
 from collections.abc import Mapping
@@ -14,7 +14,7 @@ from orchestra.objects.names import is_restricted_node_label
 from orchestra.pb import core
 
 # This annotation of a Node lists the keys of the labels that `orchestra fleet` has set, separated by commas.
-# So the fleet can remove its labels later without touching a user's.
+# It lets a later run remove those labels without touching a user's.
 MANAGED_LABELS_ANNOTATION: Final = "orchestra.dev/fleet-labels"
 
 
@@ -42,7 +42,7 @@ def agent_flags(host: InventoryHost) -> Mapping[str, object]:
 def label_patch(host: InventoryHost, node: core.Node, *, prune: bool) -> dict[str, object] | None:
     """Returns the merge patch that gives a node its host's restricted labels, or None if it has them.
 
-    With `prune`, the patch also removes labels that the fleet has set earlier and the host no longer has.
+    With `prune`, the patch also removes labels that an earlier run has set and the host no longer has.
     """
     wanted = restricted_labels(host)
     labels = node.metadata.labels

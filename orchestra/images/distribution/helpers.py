@@ -27,7 +27,7 @@ _NOT_FOUND: Final = b"credentials not found in native keychain"
 # With this user name, the secret is an identity token and not a password.
 _IDENTITY_USER: Final = "<token>"
 _OUTPUT_BYTES_MAX: Final = 1 << 20
-# A key ring may ask its user for a password.
+# The timeout is long because a helper may prompt the user for the password of the system's keychain.
 _TIMEOUT_S: Final = 30
 
 
@@ -90,13 +90,14 @@ async def _query_helper(name: str, host: str) -> Login:
     if code and answer == _NOT_FOUND:
         return Login()
     if code:
-        # A helper prints its errors to standard output, but JSON there may have the secret.
-        # `error_text_of` reduces the output to one short line that is safe to print.
+        # The protocol has helpers print errors to stdout. If stdout is empty, or is JSON and so may contain
+        # the secret, stderr is reported instead. `error_text_of` reduces the text to one short line.
         message = error_text_of(output.printed[2] if not answer or answer.startswith(b"{") else answer)
         raise FormatError(f"{program} has failed for {host}: {message or f'exit code {code}'}")
     try:
-        # `load_object` parses a JSON object. `member` reads one of its keys, and checks the value's type.
-        fields = load_object(answer, "its answer", _OUTPUT_BYTES_MAX)
+        # `load_object` parses a JSON object, and uses `what` in its error messages. `member` reads one key,
+        # and checks the value's type.
+        fields = load_object(answer, what="its answer", bytes_max=_OUTPUT_BYTES_MAX)
         # Docker, like any Go program, matches JSON keys regardless of case.
         fields = {key.lower(): value for key, value in fields.items()}
         user = member(fields, "username", str)

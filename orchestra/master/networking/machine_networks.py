@@ -1,7 +1,7 @@
 """Finds the address ranges that are in use on this machine: its routes, and the ranges of other clusters.
 
 `cluster_ranges.py` uses this to choose pod and Service ranges that collide with neither. Several clusters can
-run on one machine, so each master publishes its cluster's ranges as `Reservations`.
+run on one machine, so each master (control plane server) publishes its cluster's ranges as `Reservations`.
 """
 
 import asyncio
@@ -22,8 +22,8 @@ from orchestra.objects.validation.addresses import cidr_problem
 # The route flags RTF_GATEWAY and RTF_REJECT. Source: linux/route.h.
 _GATEWAY = 0x2
 _REJECT = 0x200
-# The shortest prefix that counts as a network, by IP version. A wider route is a default route, or one of the
-# two halves of it that a VPN sets.
+# The shortest prefix that counts as a network, by IP version. A wider route is treated as a default route.
+# For example, a VPN overrides the default route with 0.0.0.0/1 and 128.0.0.0/1.
 _PREFIX_MIN: Final = {4: 8, 6: 16}
 # The name of the abstract Unix socket that serves as a lock, and the prefix of the reservations' sockets.
 _SOCKET: Final = "orchestra-range"
@@ -72,6 +72,7 @@ def _all_routes() -> list[KernelRoute]:
     return [
         KernelRoute(network, device, not int(flags, 16) & _GATEWAY)
         for network, device, flags in found
+        # The device "*" marks a route without a device, such as a blackhole route.
         if device != "*" and not int(flags, 16) & _REJECT
     ]
 
@@ -106,6 +107,7 @@ class Reservations:
 def reserved_ranges() -> set[tuple[Network, str]]:
     """Returns the ranges that masters on this machine have reserved, each with the name of its cluster."""
     found = re.findall(rf" @{_SOCKET},([0-9a-f.:/]+),(\w+),", "".join(proc_net_lines("unix")))
+    # `cidr_problem` returns None for a valid CIDR block.
     return {(ip_network(text, strict=False), cluster) for text, cluster in found if not cidr_problem(text)}
 
 

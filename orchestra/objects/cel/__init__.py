@@ -13,15 +13,17 @@ loads the RE2 library. docs/cel.md explains which parts are third-party librarie
 
 Among the exported names:
 
-- AUTHORIZER and RESOURCE_CHECK are the CEL types of Kubernetes' `authorizer` variable and of its checks on
-  resources. An `Authorizer` answers an `AccessCheck` with an `AccessDecision`.
-- CALL_COST_MAX limits one expression (`CostLimitExceeded`), and REQUEST_COST_MAX all expressions of one
-  object or admission policy together (`OutOfBudget`). Code on the event loop first evaluates with the small
-  budget QUICK_COST, and repeats the evaluation in a thread if that is not enough.
+- AUTHORIZER is the CEL type of Kubernetes' `authorizer` variable, and RESOURCE_CHECK that of an expression
+  such as `authorizer.group('apps').resource('deployments')`. An `Authorizer` answers an `AccessCheck` with an
+  `AccessDecision`.
+- CALL_COST_MAX limits the cost of one expression (`CostLimitExceeded`). REQUEST_COST_MAX limits the total for
+  validating one custom object, or for evaluating one admission policy (`OutOfBudget`).
+- QUICK_COST is a budget of about ten milliseconds. So as not to block asyncio's event loop, callers evaluate
+  with this budget first, and after `OutOfBudget` evaluate again in a thread with the full one.
 - Cost estimates assume that a value without a size limit in its schema has REQUEST_BYTES_MAX bytes.
 - `escape` returns the name by which expressions refer to a property of a schema.
-- `Optional` is CEL's optional value, and NONE the empty one. `Lazy` is an object whose fields are computed at
-  their first use.
+- `Optional` is CEL's optional value, and NONE the empty one.
+- `Lazy` is the CEL value of an admission policy's `variables`, each of which is computed at its first use.
 """
 
 from orchestra.objects.cel.authorizer import (

@@ -4,9 +4,9 @@ Each check yields `Finding` objects: a fault, its remedy, and whether the fault 
 keeps the cluster from working. The diagnostic command `orchestra doctor` calls the checks with data that it
 has already fetched. A master (a control plane server) also calls `node_findings`, for the web dashboard.
 
-Each node's agent (its kubelet) sends probe packets to other nodes, and reports faults of these network paths
-in its Node condition PodNetwork. The condition's reason is then the name of a `PathFaultType`.
-`path_findings` and `send_only_nodes` evaluate those reports.
+Unlike a kubelet, Orchestra's node agent sends probe packets to other nodes. If they are lost, it reports that
+in its Node's condition PodNetwork, with the name of a `PathFaultType` as the reason. `path_findings` and
+`send_only_nodes` evaluate those reports.
 """
 
 from collections import defaultdict
@@ -31,6 +31,8 @@ _CONDITIONS: Final = {
     ("DiskPressure", "True"): ("disk space is short", "make room on the disk of the agent's data directory"),
     ("PIDPressure", "True"): ("process ids are short", "end the program that starts so many processes"),
     ("NetworkUnavailable", "True"): ("the node's address is gone", "restore it, or change --address"),
+    # Orchestra's own conditions: whether the pod network works, whether containers' resource limits are
+    # enforced, and whether containers run in Linux namespaces.
     ("PodNetwork", "False"): ("the pod network does not work", _RUN_DOCTOR_THERE),
     ("LimitsEnforced", "False"): ("limits do not hold", _RUN_DOCTOR_THERE),
     ("PodsIsolated", "False"): ("pods are not isolated", "run the agent as root"),
@@ -54,7 +56,7 @@ def node_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
         yield Finding("the cluster has no node, so no pod runs", remedy, is_fatal=True)
     ready = list(filter(_is_ready, nodes))
     not_ready = [node.metadata.name for node in nodes if not _is_ready(node)]
-    # The ready nodes report which other nodes can send packets, but receive none.
+    # Nodes with a one-way connection: their probes reach a ready node, but its probes do not reach them.
     send_only = [name for name in send_only_nodes(ready) if name in not_ready]
     if send_only:
         problem = f"{_nodes_are(send_only)} not ready: packets have come from there, but none arrives there"
@@ -90,7 +92,7 @@ def _condition_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
             # `path_findings` reports faults of the network between nodes.
             if each.reason in PathFaultType.__members__:
                 continue
-            # A condition that results from the agent's flag --network=host is intended, and not a fault.
+            # With the agent's flag --network=host, the user has turned off the pod network. That is no fault.
             if (each.type, each.status) in _CONDITIONS and not each.message.endswith("with --network=host"):
                 messages[each.type, each.status][node.metadata.name] = each.message
     for key, by_name in messages.items():

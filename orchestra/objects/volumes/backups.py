@@ -1,7 +1,7 @@
 """Decides which PersistentVolumes a cluster backup includes, and names their data in its archive.
 
-An archive consists of named items. A volume's item is `volumes/NAMESPACE/CLAIM/VOLUME`. Masters use this
-module when they write a backup, and the command line when it reads volumes from one.
+An archive consists of named items. A volume's item is `volumes/NAMESPACE/CLAIM/VOLUME`. The control plane
+uses this module when it writes a backup, and the command line when it reads volumes from one.
 """
 
 from typing import Final, NamedTuple
@@ -13,7 +13,7 @@ VOLUMES_PREFIX: Final = "volumes/"
 
 
 class SavedVolume(NamedTuple):
-    """A volume in a backup: the namespace and name of the claim that it had, and its own name."""
+    """A volume in a backup: the namespace and name of its PersistentVolumeClaim, and its own name."""
 
     namespace: str
     claim: str
@@ -28,11 +28,11 @@ class SavedVolume(NamedTuple):
 def backup_entry_for(volume: storage.PersistentVolume) -> SavedVolume | None:
     """Returns a volume's entry for a backup, or None if the volume is left out.
 
-    It is left out if Orchestra does not store its data, or is about to erase the data because a user has
-    deleted the volume or its claim.
+    It is left out if Orchestra does not store its data. It is also left out if it is marked for erasure:
+    a user has deleted the volume or its claim, and the reclaim policy is Delete.
     """
-    # Orchestra keeps a volume's data in a folder on one node, which `node_of` names. The annotation PROVIDED
-    # is set once that node has created the folder.
+    # Orchestra's built-in provisioner keeps a volume's data in a folder on one node, which `node_of` names.
+    # The annotation PROVIDED is set once that node has created the folder.
     exists_on_node = volumes.node_of(volume) and volumes.PROVIDED in volume.metadata.annotations
     if not exists_on_node or volumes.is_marked_for_erasure(volume):
         return None

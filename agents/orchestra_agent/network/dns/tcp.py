@@ -1,7 +1,7 @@
 """The TCP transport of the cluster DNS server. Clients use it for replies that do not fit a datagram.
 
-`server.py` runs the `TcpServer` in the agent, the daemon on each node. `exchange.py` uses the same framing
-towards upstream resolvers.
+`server.py` runs the `TcpServer` in the node agent. `exchange.py` uses the same framing towards upstream
+resolvers.
 
 Source: RFC 7766.
 """
@@ -19,7 +19,7 @@ log = get_logger("agent.dns")
 
 # At most this many queries of one connection may be waiting for an upstream resolver.
 _PIPELINED_MAX: Final = 16
-# The size of each socket's receive buffer. It is small to limit how much the event loop reads ahead.
+# The size of each socket's receive buffer. It is small, so that one read cannot bring in a flood of queries.
 _RECEIVE_BYTES: Final = 4096
 
 
@@ -46,7 +46,7 @@ class TcpServer:
         self._respond = respond
         # How long a client may take to send its next complete query, and to read its replies.
         self._idle_s = settings.idle_s
-        # It has one slot for each allowed connection. A single client can hold at most half of them.
+        # Limits the connections: each takes one slot, and a single client can hold at most half of the slots.
         self._quota = Quota(settings.connections_max)
         # The task of each connection, with the client's address. Each holds one slot of `_quota`.
         self._connections: dict[asyncio.Task[None], tuple[str, asyncio.StreamWriter]] = {}
@@ -73,8 +73,8 @@ class TcpServer:
         if self._closed or peer is None or not self._quota.take(peer[0]):
             writer.transport.abort()
             return
-        # Without a write buffer, the next query is read only when the kernel has accepted all earlier
-        # replies.
+        # With a limit of 0, `drain` in `_next_query` waits until the kernel has accepted all written replies.
+        # So a client that reads no replies cannot make them pile up in memory.
         writer.transport.set_write_buffer_limits(0)
         task = asyncio.create_task(self._serve_connection(reader, writer, peer[0]))
         self._connections[task] = (peer[0], writer)
@@ -126,7 +126,7 @@ class TcpServer:
     async def _next_query(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bytes:
         """Reads the next query. Returns b"" at the end of the stream.
 
-        As over UDP, a query is cut off at QUERY_BYTES (1,024), which is far more than a normal one needs.
+        Bytes of a query beyond QUERY_BYTES (1,024) are read and discarded. A normal query is far shorter.
         Raises: OSError, also at a timeout.
         """
         async with asyncio.timeout(self._idle_s):

@@ -1,9 +1,8 @@
-"""Socket helpers for the agent's userspace Service proxy, and for checking and reserving the node's ports.
+"""Socket helpers for the node agent's userspace Service proxy, and for checking and reserving ports.
 
-`datagram_socket` and `connect` choose the network namespace by the address. That matters for a rootless
-agent, whose pods can be reached only from a separate namespace. `netns.pod_network.is_internal_address`
-tells whether an address needs that namespace, and `netns.socket_towards` creates a socket in the one that an
-address needs.
+If the agent runs without root, its pods can be reached only from a separate network namespace.
+`netns.pod_network.is_internal_address` is then true for the pods' addresses. `netns.socket_towards` creates a
+socket in that namespace for such an address, and in the machine's own namespace for any other.
 """
 
 import asyncio
@@ -69,7 +68,7 @@ def try_lock_name(name: str) -> socket.socket | None:
     """Takes a lock that is shared between processes, by binding an abstract Unix socket with this name.
 
     Returns the socket, which holds the lock until it is closed, or None if the name is already bound.
-    The node agents on one machine reserve a port among themselves by locking a name that contains its number.
+    Several node agents can run on one machine. They use such locks so that no two reserve the same port.
     """
     lock = socket.socket(socket.AF_UNIX)
     try:

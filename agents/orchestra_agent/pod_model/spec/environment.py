@@ -3,10 +3,11 @@
 `pods/containers/container_spec.py` calls this for each start of a container. Downward API volumes use
 `field_value` and `resource_value`.
 
-Besides Kubernetes' variables, Orchestra sets some of its own, because a pod may share the node's network and
-file system, so that the node has to choose its ports and paths:
+Unlike in Kubernetes, all pods on some nodes share the node's network, and a container without an image runs
+in the node's file system. The node then chooses free ports and the volumes' paths, and tells the program
+about them in variables that Kubernetes lacks:
 
-- HOST and PORT: where to listen for the first declared port;
+- HOST and PORT: the IP address and port on which the program should listen for its first containerPort;
 - HOST_<NAME> and PORT_<NAME>: the same for each named port;
 - VOLUME_<NAME>: the path of each mounted volume.
 
@@ -44,17 +45,17 @@ class NodeFacts:
     """The properties of the node, and of one pod on it, from which environment variables are computed."""
 
     name: str
-    # The node's IP address. The agent (the node's kubelet) updates it when the machine's address changes.
+    # The node's IP address. The node agent updates it when the machine's address changes.
     address: str
     # The node's allocatable CPU and memory. The downward API reports them for a container without limits.
     cpu_millis: int
     memory_bytes: int
     # The variables that the container starts from, such as PATH. All other sources override them.
     base: Mapping[str, str]
-    # The pod's IP addresses. Empty if these facts are not about a particular pod.
+    # The pod's IP addresses. Empty in the instance that the whole node shares, and set in a pod's copy of it.
     pod_addresses: tuple[str, ...] = ()
-    # The variables in `base` that win over the generated HOSTNAME, HOST, PORT and so on. For example, a
-    # Next.js image sets HOSTNAME=0.0.0.0 as the address to listen on.
+    # The variables in `base` that `environment_of` does not replace with its own HOSTNAME, HOST, PORT and so
+    # on. For example, a Next.js image sets HOSTNAME=0.0.0.0 as the address to listen on, which must stay.
     kept_image_variables: Mapping[str, str] = field(default_factory=dict)
     # The node's allocatable ephemeral storage.
     storage_bytes: int = 0
@@ -95,6 +96,8 @@ _NO_SOURCES = VariableSources()
 class HostPort:
     """A declared containerPort, and the port on which the container really listens for it.
 
+    Unlike Kubernetes' hostPort, the listening port is not always a port of the node.
+
     Do not reorder the fields: `lifecycle/checkpoint.py` restores them from disk by position.
     """
 
@@ -126,8 +129,9 @@ def _port_variable_names(index: int, name: str) -> list[str]:
 def fixed_port(container: core.Container, port: core.ContainerPort) -> int:
     """Returns the containerPort if the program listens on exactly that port, or 0 if the node may choose.
 
-    The program is assumed to listen on the containerPort if the container runs its image's own command, or if
-    the manifest sets PORT or PORT_<NAME> to that number. The node then has to reserve that very port.
+    A container with an image and no `command` runs the image's entrypoint, which is assumed to ignore PORT
+    and to listen on the containerPort. The node cannot choose either if the container's `env` sets PORT or
+    PORT_<NAME> to the containerPort.
     """
     if container.image and not container.command:
         return port.containerPort
@@ -135,7 +139,7 @@ def fixed_port(container: core.Container, port: core.ContainerPort) -> int:
 
 
 def port_if_set_in_env(container: core.Container, port: core.ContainerPort, number: int) -> int:
-    """Returns `number` if the manifest's `env` sets this port's PORT variable to it, and otherwise 0."""
+    """Returns `number` if the container's `env` sets this port's PORT or PORT_<NAME> to it, or else 0."""
     names = _port_variable_names(list(container.ports).index(port), port.name)
     return number if any(e.name in names and e.value == str(number) for e in container.env) else 0
 
@@ -192,7 +196,8 @@ def environment_of(
 
     `ports` is None if the container should get no HOST and PORT variables. `volumes` has the path at which
     the container sees each volume, by the volume's name.
-    Raises: EnvironmentFailure; NotKnownYet if a ConfigMap or Secret may exist, but has not reached the node.
+    Raises: EnvironmentFailure. `sources.configs` raises NotKnownYet if the node has not yet received the
+    ConfigMaps or Secrets from the API server, and so cannot tell whether one exists.
     """
     variables = dict(node.base)
     if pod.spec.enableServiceLinks or not pod.spec.HasField("enableServiceLinks"):
@@ -204,7 +209,8 @@ def environment_of(
         (name, value) for name, value in generated.items() if name not in node.kept_image_variables
     )
     if any(port.host_port != port.container_port for port in ports or ()):
-        # Traffic goes to the port that the node has chosen, so override even a PORT that the image sets.
+        # Probes and Services use the port that the node has chosen, so the program must listen there. These
+        # variables therefore override even `kept_image_variables`.
         variables.update(_port_variables(node, ports))
     for source in container.envFrom:
         variables.update(_env_from(source, sources.configs))

@@ -1,8 +1,10 @@
 """Extracts one aggregated API from an extension API server's OpenAPI v2 document.
 
-The master merges the result into its own /openapi/v2. kubectl and helm reject that whole document if it has a
-single error, so only what is known to be well-formed is copied. Any other schema becomes one that accepts
-every value. `orchestra.api.rest.aggregation.documents` calls this module in a thread. It does no I/O.
+Orchestra's API server merges the result into its own /openapi/v2. kubectl and helm reject that whole document
+if it has a single error, so only what is known to be well-formed is copied. A malformed schema is copied
+without its type, and so accepts every value.
+
+`orchestra.api.rest.aggregation.documents` calls this module in a thread. It does no I/O.
 
 The type `Json` is a decoded JSON object.
 """
@@ -16,8 +18,9 @@ from orchestra.objects.aggregation import parse_json_object
 
 _REFERENCE: Final = "#/definitions/"
 _DEPTH_MAX: Final = 32
-# The most nodes (schemas, properties, parameters and responses) of one definition or path. The master later
-# encodes each definition or path without yielding to the event loop, so anything beyond this is cut off.
+# A "node" is one schema, property, parameter or response. After this many nodes of one definition or path,
+# its remaining schemas lose their type, and its remaining parameters and responses are dropped. The limit
+# exists because the API server's event loop is blocked while it encodes one definition or path as a whole.
 _NODES_MAX: Final = 2000
 # The most items that are copied from a list.
 _ITEMS_MAX: Final = 1000
@@ -122,8 +125,8 @@ class _Sanitizer:
     def definition(self, name: str) -> Json:
         self._nodes = 0
         source = self._definitions[name]
-        result = self._schema(source, 0)
-        # A definition that is only a reference might refer to itself.
+        result = self._schema(source, depth=0)
+        # Drop a top-level $ref, because such aliases could form a cycle, as in A -> B -> A.
         result.pop("$ref", None)
         types = list(filter(None, map(self._own_gvk, _get(source, GVK_EXTENSION, list)[:_ITEMS_MAX])))
         return result | ({GVK_EXTENSION: types} if types else {})
@@ -169,7 +172,7 @@ class _Sanitizer:
             if self._count():
                 responses[code] = {"description": "", **_copy_strings(response, "description")}
                 if schema := _get(response, "schema", dict):
-                    responses[code]["schema"] = self._schema(schema, 0)
+                    responses[code]["schema"] = self._schema(schema, depth=0)
         return result
 
     def _parameters(self, parent: object) -> Json:
@@ -182,7 +185,7 @@ class _Sanitizer:
             if not self._count() or "name" not in parameter:
                 continue
             if parameter.get("in") == "body":
-                result.append(parameter | {"schema": self._schema(_get(source, "schema", dict), 0)})
+                result.append(parameter | {"schema": self._schema(_get(source, "schema", dict), depth=0)})
             elif parameter.get("in") in ("query", "path"):
                 result.append(parameter | {"type": "string"} | _copy_strings(source, "description", "type"))
         return {"parameters": result} if result else {}

@@ -1,8 +1,8 @@
 """Builds the `orchestra` commands that `orchestra why` suggests for changing a pod's or a workload's spec.
 
 `orchestra why` can explain why a pod is not scheduled. A command is a tuple of arguments, without the
-program's name, in kubectl's syntax. The "subject" is what the user asks about, and its "source" is the pod or
-workload as an API object.
+program's name, in kubectl's syntax. `source` is always the API object that the user asks about: a pod or a
+workload. A `SchedulingSubject` holds that object together with its pods.
 """
 
 import json
@@ -36,7 +36,7 @@ def target_of(source: ApiObject) -> str:
 
 
 def edited(source: "ObjectWithSpec", edits: Sequence[SpecEdit]) -> "ObjectWithSpec":
-    """Returns a copy of a pod or a workload with some edits made."""
+    """Returns a changed copy of a pod or a workload. Each edit is a function that modifies a pod spec."""
     changed = copy_of(source)
     for edit in edits:
         edit(spec_of(changed))
@@ -56,26 +56,28 @@ def edit_command(subject: SchedulingSubject, changed: "ObjectWithSpec") -> tuple
     before = to_json(source)
     after = to_json(changed)
     if kind is POD:
-        # `three_way` returns a strategic merge patch, given the original, modified and current object.
-        patch = three_way(type(source), before, after, before)
+        # `three_way` returns a strategic merge patch.
+        patch = three_way(type(source), original=before, modified=after, current=before)
         # `validate_update` returns the violations, so an empty result means that the API accepts the update.
         if not validate_update(changed, source):
             return patch_command(source, _without_element_order(patch))
-        if _set_resources_command(source, changed) and not validate_update(changed, source, "resize"):
+        changes_only_requests = _set_resources_command(source, changed) != ()
+        if changes_only_requests and not validate_update(changed, source, subresource="resize"):
             return patch_command(source, _without_element_order(patch), "--subresource", "resize")
         return ()
-    # A new template helps only if the workload replaces its pods with a rolling update (`rolls`), or creates
-    # new Jobs from it.
+    # A new template helps only if pods are created from it. `subject.rolls` is true if changing the template
+    # starts a rolling update. A CronJob uses the new template for its next Job.
     if not subject.rolls and kind is not CRON_JOB:
         return ()
     # A strategic merge patch identifies spread constraints by topologyKey, which is not always unique.
     keys = [each.topologyKey for each in spec_of(source).topologySpreadConstraints]
     if len(set(keys)) < len(keys):
         # This is a JSON merge patch, which replaces whole lists.
-        patch = three_way_merge(before, after, before)
+        patch = three_way_merge(original=before, modified=after, current=before)
         flags = ["--type=merge"]
     else:
-        patch = _without_element_order(three_way(type(source), before, after, before))
+        patch = three_way(type(source), original=before, modified=after, current=before)
+        patch = _without_element_order(patch)
         flags = []
     return _set_resources_command(source, changed) or patch_command(source, patch, *flags)
 

@@ -1,10 +1,11 @@
 """Field documentation for pod specs, containers and their status.
 
 `orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself. The node agent is Orchestra's counterpart of the
-kubelet. Unlike in Kubernetes, a container may have no image. Also, on some nodes all pods share the node's
-network. There, a container listens on a free port that the node picks for it, which may differ from its
-containerPort.
+name. The field name "" describes the message itself. "The agent" is the node agent, Orchestra's kubelet.
+
+Two things differ from Kubernetes. A container may have no image. And on some nodes, all pods share the node's
+network, where their ports could collide. Such a node assigns a free port of its own to each containerPort,
+and tells the program to listen there through the environment variable PORT or PORT_<NAME>.
 """
 
 from collections.abc import Mapping

@@ -93,7 +93,7 @@ class ApplyingWriter(Writer):
                     subresource="",
                     dry_run=dry_run,
                     write_options=write_options,
-                    size=size,
+                    work_bytes=size,
                 )
             except NotFound:
                 with suppress(AlreadyExists):

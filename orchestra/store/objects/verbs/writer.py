@@ -5,13 +5,15 @@ a write request from the stored object. `Retrier` calls it, passes the request t
 (defaulting, admission, validation and commit; see `writes/chain.py`), and calls it again after a conflict.
 "Plugins" are admission plugins, and a "review" is admission by webhooks and admission policies.
 
-`write_options.view` is the API version of the request. `write_options.strict` is set for all REST requests,
-and for writes of custom objects through Orchestra's own gRPC API. Such a write is validated exactly as in
-Kubernetes, which adds the checks of the module `strict`. Other writes stay compatible with Orchestra's
-release 0.4.0, which validated less: an invalid object that it accepted is still stored, with a warning.
+`write_options.view` describes the API version that the request uses, such as autoscaling/v1. It is None if
+the writer works with the version in which the object is stored.
 
-A `size`, like the result of `weight_of`, estimates how long data takes to process, as the bytes of plain text
-that would take equally long. Work above OFFLOAD_THRESHOLD_BYTES runs in a thread.
+`write_options.strict` is true for all REST requests, and for writes of custom objects through Orchestra's own
+gRPC API. Such a write is validated exactly as in Kubernetes, with the extra checks of the module `strict`.
+For backward compatibility, other writes only get a warning for errors that Orchestra 0.4.0 did not detect.
+
+`estimate_work_bytes` and `weight_of` estimate the CPU cost of processing data. The estimate is the data's
+size in bytes, or more if it has many small values. Work above OFFLOAD_THRESHOLD_BYTES runs in a thread.
 """
 
 import asyncio
@@ -142,7 +144,8 @@ class Writer:
             self.review_dispatcher,
             defined,
         )
-        # `pipeline` tracks the uncommitted writes on which a patch of the same object may build.
+        # `pipeline` has the writes that still wait for their commit. See the comment on pipelining in
+        # `patch`.
         self._retrier = Retrier(store, decoder, self._chain, self._committer.pipeline, rng)
         self._evictor = Evictor(store, decoder, clock, kinds)
 
@@ -162,10 +165,13 @@ class Writer:
             kind, write_options, "" if obj is None else api_version_of(obj)
         )
 
-    async def _run_pure(self, kind: Kind, write_options: WriteOptions, size: int, step: Callable[[], T]) -> T:
-        """Runs a step without I/O, in a thread if `size` is large or a large schema must be compiled."""
+    async def _run_pure(
+        self, kind: Kind, write_options: WriteOptions, work_bytes: int, step: Callable[[], T]
+    ) -> T:
+        """Runs `step`, which does no I/O. It runs in a thread if it may take long."""
+        # A custom kind's OpenAPI schema is compiled at its first use, which is slow for a large schema.
         is_slow = write_options.view is not None and write_options.view.is_slow_to_load
-        return await run_pure_for_kind(kind, size > OFFLOAD_THRESHOLD_BYTES or is_slow, step)
+        return await run_pure_for_kind(kind, work_bytes > OFFLOAD_THRESHOLD_BYTES or is_slow, step)
 
     def new_uid(self) -> str:
         """Returns a new random uid."""
@@ -252,7 +258,8 @@ class Writer:
                 is_this_object = (error.kind, error.name) == (kind.resource, name)
                 if subresource or not is_this_object or not strategy_of(kind).allows_create_on_update:
                     raise
-            strict.check_uid(kind, namespace, name, obj.metadata.uid, "")
+            # There is no stored object, so this raises Conflict if `obj` has a uid.
+            strict.check_uid(kind, namespace, name, expected=obj.metadata.uid, found="")
             new = copy_of(obj)
             new.metadata.ClearField("resourceVersion")
             with suppress(AlreadyExists):
@@ -273,7 +280,7 @@ class Writer:
         """Reads the object, applies `change` to a private copy and writes it; repeats that on a conflict.
 
         Writes nothing if `change` returns False.
-        Raises: Conflict when the object has another uid than `uid`, or after WRITE_TRIES conflicts; Invalid;
+        Raises: Conflict if `uid` is given and is not the object's, or after too many retries; Invalid;
         NotFound.
         """
 
@@ -297,11 +304,12 @@ class Writer:
         *,
         pipelined: bool = False,
         write_options: WriteOptions = DEFAULT_OPTIONS,
-        size: int = 0,
+        work_bytes: int = 0,
     ) -> ObjectT:
-        """Updates an object with the result of `make`. `size` is that of the patch or manifest, if any.
+        """Updates an object with the result of `make`.
 
         pipelined: `make` may be given the result of a write that is not committed yet.
+        work_bytes: the estimated cost of the patch or manifest that `make` applies, or 0 if it applies none.
         """
 
         async def request(old: ObjectT) -> UpdateWrite | None:
@@ -309,17 +317,17 @@ class Writer:
                 return await self._custom.writer.update(
                     kind,
                     old,
-                    # `converted` is `old` in the version `write_options.view`, or as stored if that is None.
-                    # The None in the result tells the callee to compute the object's managedFields itself.
+                    # `converted` is `old`, converted to the request's API version. The lambda returns the new
+                    # object and its managedFields, for which None means that `update` computes them.
                     lambda _, attempt_options, converted: (make(converted, attempt_options), None),
                     subresource,
                     dry_run,
                     write_options,
-                    size,
+                    work_bytes,
                 )
-            # Without a size, `make` stays on the event loop: either it only copies an object, or it is a
-            # controller's function, which may read caches that are not thread-safe.
-            is_long = size > 0 and max(size, weight_of(old)) > OFFLOAD_THRESHOLD_BYTES
+            # If `work_bytes` is 0, `make` always runs on the event loop. It may then call the `change` that a
+            # controller has passed to `mutate`, which may read caches that are not thread-safe.
+            is_long = work_bytes > 0 and max(work_bytes, weight_of(old)) > OFFLOAD_THRESHOLD_BYTES
             new = (
                 await run_pure_for_kind(kind, is_long, partial(make, old, write_options))
                 if is_long
@@ -355,17 +363,17 @@ class Writer:
         # A short JSON patch with "copy" operations can make an object large. The word "copy" could also be
         # spelled with \u escapes.
         may_copy = patch_type == "json" and (b"copy" in patch or b"\\u" in patch)
-        size = OFFLOAD_THRESHOLD_BYTES + 1 if may_copy else estimate_work_bytes(patch)
+        work_bytes = OFFLOAD_THRESHOLD_BYTES + 1 if may_copy else estimate_work_bytes(patch)
         patched = patching.patched_scale if subresource == "scale" else patching.patched
 
         def make(old: ObjectT, write_options: WriteOptions) -> ObjectT:
             new: ObjectT = patched(kind, old, patch_type, body, write_options, parse_problems)
             return new
 
-        # Pipelining lets the patch build on the result of an earlier write that is not committed yet. The
-        # patch then commits only if the stored bytes equal that result. This cannot work for encrypted
-        # kinds, whose stored bytes differ. Nor can it for a JSON patch, which may read the resourceVersion,
-        # because an uncommitted write has none yet.
+        # With pipelining, the patch is applied to the result of an earlier write that is not committed yet.
+        # Its transaction succeeds only if the store then has exactly the bytes of that result. That never
+        # holds for an encrypted kind, because the store has the ciphertext. A JSON patch is not pipelined
+        # because it may test the resourceVersion, which an uncommitted write does not have yet.
         pipelined = (
             patch_type != "json" and not is_crd_or_custom(kind) and not self.encrypts(kind) and not dry_run
         )
@@ -378,7 +386,7 @@ class Writer:
             dry_run,
             pipelined=pipelined,
             write_options=write_options,
-            size=size,
+            work_bytes=work_bytes,
         )
 
     async def update_scale(
@@ -404,7 +412,7 @@ class Writer:
             return scaling.with_scale(old, scale, current_replicas, write_options.view)
 
         written = await self._rewrite(
-            kind, namespace, name, make, "scale", dry_run, write_options=write_options
+            kind, namespace, name, make, subresource="scale", dry_run=dry_run, write_options=write_options
         )
         return scaling.scale_of(written, write_options.view)
 
@@ -431,7 +439,14 @@ class Writer:
                 if kind.is_built_in
                 else self._custom.writer.with_stored_version(kind, write_options, old)
             )
-            return DeleteWrite(kind, copy_of(old), old, "", dry_run, attempt_options, options)
+            return DeleteWrite(
+                kind,
+                copy_of(old),
+                old,
+                dry_run=dry_run,
+                write_options=attempt_options,
+                delete_options=options,
+            )
 
         try:
             written = await self._retrier.run(kind, namespace, name, request)
@@ -468,12 +483,12 @@ class Writer:
         namespace: str,
         labels: Selector | None,
         fields: FieldSelector | None,
-        form: Resource | None,
+        view: Resource | None,
     ) -> Filter[ObjectT]:
-        """Returns the filter for a list. A custom kind's version, `form`, adds its selectableFields."""
-        if form is None or kind.is_built_in:
+        """Returns a list's filter. For a custom kind, `fields` may use the selectableFields of `view`."""
+        if view is None or kind.is_built_in:
             return Filter(kind, namespace, labels, fields)
-        return cast("Filter[ObjectT]", self._custom.reader.filter(form, namespace, labels, fields))
+        return cast("Filter[ObjectT]", self._custom.reader.filter(view, namespace, labels, fields))
 
     async def allocate(
         self,
@@ -490,8 +505,12 @@ class Writer:
 
         async def request(old: ObjectT) -> AllocateWrite:
             new = copy_of(old)
-            # `is_reviewed` skips the webhooks and admission policies.
-            return AllocateWrite(kind, new, old, "allocation", reservations=await plan(new), is_reviewed=True)
+            reservations = await plan(new)
+            # The subresource "allocation" is internal, and not in the API. `is_reviewed=True` marks the write
+            # as already reviewed, so that no webhook or admission policy is called.
+            return AllocateWrite(
+                kind, new, old, subresource="allocation", reservations=reservations, is_reviewed=True
+            )
 
         return (await self._retrier.run(kind, namespace, name, request)).obj
 
@@ -500,7 +519,7 @@ class Writer:
         return await self.allocate(SERVICE, namespace, name, self._cluster_ips.repair)
 
     async def put_events(self, namespace: str, events: Sequence[core.Event]) -> int:
-        """Creates or overwrites the EventRecorder's Events of one namespace in one transaction.
+        """Creates or overwrites several Events of one namespace in one transaction.
 
         This bypasses the write chain, which would cost more than the write itself, and checks only that the
         namespace is active. The Events must have no resourceVersion. Returns the revision of the write.
@@ -512,21 +531,23 @@ class Writer:
             EVENT.key(namespace, each.metadata.name).encode(): encode_for_storage(each) for each in events
         }
         for _ in range(CREATE_TRIES):
-            # The plugin NamespaceLifecycle checks a write request, so it gets this dummy, which is never
-            # stored. It reads the namespace from a cache, and adds `precondition_comparisons` to the request:
-            # transaction conditions that are true only if the store still has what was read.
-            first = CreateWrite(EVENT, core.Event(metadata=meta.ObjectMeta(namespace=namespace, name=name)))
+            # The plugin NamespaceLifecycle rejects a write if its namespace is missing or terminating. It
+            # needs a write request, so it gets this dummy, which is never stored.
+            dummy = CreateWrite(EVENT, core.Event(metadata=meta.ObjectMeta(namespace=namespace, name=name)))
             try:
-                await NamespaceLifecycle(self._lookups).mutate(first)
+                # This reads the namespace from a cache, and sets `dummy.precondition_comparisons`: the
+                # transaction conditions that are true only if the cached namespace is up to date.
+                await NamespaceLifecycle(self._lookups).mutate(dummy)
             except (Forbidden, NotFound):
-                if await self._guarded_store.holds(first.precondition_comparisons):
+                is_cache_current = await self._guarded_store.holds(dummy.precondition_comparisons)
+                if is_cache_current:
                     raise
             else:
-                commit = await self._committer.put_new(EVENT, values, first.precondition_comparisons)
+                commit = await self._committer.put_new(EVENT, values, dummy.precondition_comparisons)
                 if commit.succeeded:
                     return commit.revision
-            # The cached namespace was out of date, so the next attempt reads it again.
-            self._lookups.forget(first)
+            # Drop the outdated namespace from the cache, so that the next attempt reads it from the store.
+            self._lookups.forget(dummy)
         raise conflict_error(EVENT, name)
 
 

@@ -18,7 +18,8 @@ from orchestra.store.objects.watches.object_watch import ObjectBatch, ObjectEven
 CHANGES_PER_SECOND: Final = 200
 # The longest time for which events are held back.
 SECONDS_MAX: Final = 5.0
-# About how many objects' events are held back. A new leader must apply them before its controllers start.
+# Reading ahead stops once events for this many objects are held back. The limit keeps a takeover short,
+# because a new leader must apply those events to its cache before its controllers start.
 OBJECTS_MAX: Final = 4000
 
 
@@ -27,8 +28,8 @@ class Coalescer:
 
     def __init__(self, clock: Clock) -> None:
         self._now_ns = clock.monotonic_ns
-        # Measures the rate of changes. With `debt_limit_ns`, the bucket recovers within one second after a
-        # burst, however large that was.
+        # Measures the rate of changes: each takes one token, and the balance may become negative.
+        # `debt_limit_ns` limits that deficit to what is refilled in one second.
         self._pace = TokenBucketLimiter(CHANGES_PER_SECOND, burst_seconds=2, debt_limit_ns=NS_PER_SECOND)
         # The watch, while `coalesce` reads ahead in it. Setting this to None ends the reading.
         self._watch: ObjectWatch | None = None
@@ -37,8 +38,9 @@ class Coalescer:
         self, first: ObjectBatch[ObjectT], watch: ObjectWatch[ObjectT]
     ) -> ObjectBatch[ObjectT]:
         """Returns `first`, merged with the following batches during a burst. Raises the watch's errors."""
-        # The token bucket returns a delay of 0 while the rate is below the limit.
-        if not self._pace.spend(self._now_ns(), len(first.events)):
+        # The delay is 0 while the rate is below the limit.
+        delay_ns = self._pace.spend(self._now_ns(), tokens=len(first.events))
+        if not delay_ns:
             return first
         newest: dict[bytes, ObjectEvent[ObjectT]] = {}
         batch = first
@@ -55,7 +57,7 @@ class Coalescer:
                 if following is None:
                     return ObjectBatch(batch.revision, list(newest.values()))
                 batch = following
-                self._pace.spend(self._now_ns(), len(batch.events))
+                self._pace.spend(self._now_ns(), tokens=len(batch.events))
         finally:
             timer.cancel()
             self._watch = None

@@ -1,12 +1,12 @@
 """Starts an image's program as PID 1 in a pod with `hostUsers: false`, which takes two processes.
 
-The pod's user namespace has to own the PID namespace, or root in the container could neither mount /proc nor
-enter that namespace. So PID 1 is forked inside the user namespace, where it is not root on the host. A second
-process joins its PID namespace but stays root on the host, builds the container's root file system, and
-exits. PID 1 then enters that file system, as `kubectl exec` would.
+The pod's user namespace has to own the container's PID namespace, or root in the container could neither
+mount /proc nor join that PID namespace. So PID 1 is forked inside the user namespace, where it is not root on
+the host. A second process joins its PID namespace but stays root on the host, builds the container's root
+file system in a new mount namespace, and exits. PID 1 then joins that mount namespace with setns(2).
 
-This runs in the spawner, the parent of all containers. A `ProcessConfig` is a dict that describes the process
-to start.
+This runs in the spawner, the process that starts all containers of a node. A `ProcessConfig` is a dict that
+describes the process to start.
 """
 
 from __future__ import annotations
@@ -26,6 +26,9 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.config import ProcessConfig
 
+# Passed to `run` in place of a mount namespace's file descriptor, so that it builds a new root file system.
+_NO_MOUNT_NAMESPACE = -1
+
 
 def start(
     users: UserNamespace,
@@ -37,13 +40,13 @@ def start(
 ) -> int:
     """Starts both processes, and returns the pid of PID 1. Raises: OSError.
 
-    `streams` has the file descriptors of stdin, stdout and stderr, or -1 for none. `run` turns a forked
-    process into the container by calling `child.run`. Its arguments are a configuration, a mount namespace to
-    enter or -1, and a user namespace to enter or None.
+    `streams` has the file descriptors of stdin, stdout and stderr, or -1 for none.
+    `run(config, mount_namespace, users)` is called in a forked process, and never returns. It joins the mount
+    namespace, enters the user namespace `users` unless that is None, and executes the container's program.
     """
     # PID 1 waits on the first socket for the mount namespace that the second process builds.
     waiting, building = socket.socketpair()
-    # The files to which a forked child has to write in order to join its cgroups. `fork` sets them.
+    # The files, such as cgroup.procs, to which the child of the last `fork()` must write to join its cgroups.
     cgroup_files: list[str] = []
 
     def fork() -> int:
@@ -54,13 +57,16 @@ def start(
     def enter() -> None:
         """Moves this process into the container's cgroups and into the pod's user namespace."""
         cgroups.join(cgroup_files, config["oom_score"])
-        users.enter(config, tuple(fd for fd in streams if fd >= 0))
+        # This also makes the pod's root user the owner of the streams.
+        users.enter(config, streams=tuple(fd for fd in streams if fd >= 0))
 
     def become_program() -> None:
         building.close()
-        # `root` is a descriptor of the mount namespace, or -1 if the second process has failed.
-        if (root := user_namespaces.await_root(waiting)) >= 0:
-            run({**config, "cgroup_files": []}, root, None)
+        # This is a file descriptor, or -1 if the second process has failed.
+        mount_namespace = user_namespaces.await_root(waiting)
+        if mount_namespace >= 0:
+            # PID 1 has inherited its cgroups and its user namespace, so it has neither to join.
+            run({**config, "cgroup_files": []}, mount_namespace, None)
         os._exit(child.EXIT_NOT_STARTED)
 
     with waiting, building:
@@ -78,11 +84,11 @@ def start(
                         "cgroup_files": cgroup_files,
                         # The second process must not create a terminal in the container's /dev/pts.
                         "own_terminal": False,
-                        # With this socket, `run` only builds the root, sends its mount namespace, and exits.
+                        # With this socket, `run` does not execute the program. It builds the root file
+                        # system, enters `users`, sends its mount namespace to PID 1, and exits.
                         "hand_over_fd": building.fileno(),
                     }
-                    # This process enters the user namespace only after it has built the root file system.
-                    run(builder_config, -1, users)
+                    run(builder_config, _NO_MOUNT_NAMESPACE, users)
         except OSError:
             os.kill(pid_1, signal.SIGKILL)
             raise
