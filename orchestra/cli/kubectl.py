@@ -12,5 +12,6 @@ FLAGS: Final[Mapping[str, str]] = {
 VERBS: Final[Mapping[str, str]] = {
     "kustomize": "let kustomize write the manifests: kustomize build DIR | orchestra apply -f -",
     "plugin": "Orchestra has no plugins",
+    # The masters are Orchestra's control plane servers.
     "proxy": "programs talk to the masters over gRPC: see orchestra.client",
 }

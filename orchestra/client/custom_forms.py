@@ -1,8 +1,8 @@
 """Converts custom resources between the gRPC message `CustomObject` and the two forms that callers use.
 
 Programs that use the client pass and get manifests, as dictionaries. The command line uses `ParsedObject`,
-which has the metadata as a protobuf message and the other fields as JSON (`content`). Its `custom_kind` is a
-CustomKind, which describes one served version of a CustomResourceDefinition's kind.
+which has the metadata as a protobuf message and the other fields as JSON (`content`). Its `custom_kind` has
+the object's apiVersion and kind.
 
 This module does not import asyncio, so that the client's synchronous variant can use it too.
 """
@@ -48,8 +48,8 @@ def to_message(obj: ParsedObject | Mapping[str, Any]) -> api.CustomObject:
 def from_message(message: api.CustomObject, kind: object) -> ParsedObject | dict[str, Any]:
     """Converts the object of a response.
 
-    kind: the kind as the caller has specified it. For a `CustomKind` the result is a ParsedObject, and
-    otherwise a manifest.
+    kind: the argument by which the client's caller has named the kind. If it is a `CustomKind` instance, the
+    result is a ParsedObject. Otherwise it is a manifest.
     """
     content = json.loads(message.json or "{}")
     if isinstance(kind, CustomKind):

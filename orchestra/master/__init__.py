@@ -8,6 +8,7 @@ command line.
 
 Start with `run.py`. It opens the store (`embedded_backend.py` for the one that the masters replicate among
 themselves, or `etcd_backend.py`) and assembles the API server. The control plane consists of the scheduler,
-the controllers and the connections to the nodes. `splitting.py` decides whether it runs in the same process
-(the package `leader`) or in a child process (the package `processes`).
+the controllers and the connections to the nodes. The package `leader` runs it. To use more CPU cores in a
+large cluster, a master can move it and the API server into child processes: `splitting.py` decides when, and
+the package `processes` does it.
 """

@@ -33,7 +33,7 @@ class StoreBackend(Protocol):
 
     @property
     def gate(self) -> Gate:
-        """The access control of this master: it authenticates, limits and authorizes every call."""
+        """This master's access control, which authenticates and authorizes every API call."""
         ...
 
     @property
@@ -88,8 +88,9 @@ class StoreBackend(Protocol):
     def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupItems | None = None) -> None:
         """Starts tasks that only the leader runs. The supervisor stops them when the term ends.
 
-        `recorder` records Kubernetes Events. Scheduled backups use `items` to read what is not in the store:
-        the images in the built-in registry, and the contents of PersistentVolumes.
+        `recorder` records Kubernetes Events. One of the tasks takes scheduled backups of the cluster. Besides
+        the store, a backup can include the built-in registry's images and the files in PersistentVolumes,
+        which it reads through `items`.
         """
         ...
 

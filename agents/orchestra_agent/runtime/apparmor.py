@@ -1,7 +1,7 @@
 """Generates the AppArmor profile for `appArmorProfile.type: RuntimeDefault`, and loads it into the kernel.
 
-`LocalRuntime.recover` calls `load_default` when the agent starts. The profile forbids the same operations as
-the default profiles of Docker and containerd. Source: apparmor.d(5).
+The node agent (Orchestra's kubelet) calls `load_default` when it starts. The profile forbids the same
+operations as the default profiles of Docker and containerd. Source: apparmor.d(5).
 """
 
 import subprocess
@@ -72,7 +72,7 @@ def load_default() -> str:
         agent_profile = _OWN_PROFILE.read_text().strip().partition(" (")[0]
     except OSError:
         return APPARMOR_DISABLED_MESSAGE
-    # Root in a user namespace is not enough.
+    # Loading a profile needs the host's root user. Being root in a user namespace is not enough.
     if not syscalls.is_host_root():
         return "this node's agent runs as an ordinary user"
     if not (parser := find_program("apparmor_parser")):

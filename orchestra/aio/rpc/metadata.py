@@ -8,10 +8,12 @@ import time
 from collections.abc import Iterable
 from typing import Final
 
-# In a `Session` call: the address of the master to which the agent has just lost its connection. That master
-# may have died. So a follower redirects the agent to it only after waiting in vain for a new leader.
+# In a `Session` call: the address of the master to which the agent has just lost its connection. If that is
+# the leader's address, the leader may have died. The follower therefore waits briefly for the election of a
+# new leader, before it redirects the agent to the same address again.
 LOST_MASTER: Final = "orchestra-lost"
-# In a `Session` call: if the lost master is still the leader, the agent wants the call to be relayed to it.
+# In a `Session` call with LOST_MASTER: if that master is still the leader and the follower can reach it, the
+# follower should relay the call, because the agent's own network path to the leader may be broken.
 WANTS_RELAY: Final = "orchestra-wants-relay"
 # In a `Session` call: asks a follower to relay the call instead of redirecting it. In a large cluster, this
 # spreads the agents' TLS connections over all masters. The follower passes this key on to the leader.

@@ -36,7 +36,7 @@ from orchestra.store.mvcc.model import Event, EventType
 PROGRESS_SECONDS: Final = 600.0
 # While a stream has this many responses waiting to be written, it reads no further request.
 RESPONSES_MAX: Final = 256
-# A stream yields to the event loop after this many responses. Events that happen meanwhile share a response.
+# The writing task yields to the event loop after this many responses, so that other tasks can run.
 _RESPONSES_PER_YIELD: Final = 8
 
 # The watch ID in a response that concerns no single watch.
@@ -57,7 +57,7 @@ class Rng(Protocol):
 class WatchService:
     """Implements the Watch service. All its streams share one cache of encoded events.
 
-    `backend` is the local member of the Raft group, whose `store` has the keys and their history.
+    `backend.store` is this server's replica of the key-value store, with the history of its keys.
     """
 
     def __init__(
@@ -99,8 +99,8 @@ class _Watch:
     )
 
     # The watch's position in the store's history. `_WatchStream._create` sets it. Its `take` returns the next
-    # batch of events, and its `pending` is true while there may be another. A batch has the events of whole
-    # revisions. A client that has received it has all events up to `batch.revision`.
+    # batch of events, and its `pending` is true while there may be another. The events of one revision are
+    # never split over two batches. After a batch, the watch has seen all events up to `batch.revision`.
     history: HistoryWatch
 
     def __init__(self, id: int, request: pb.WatchCreateRequest, release: Callable[[], None]) -> None:
@@ -219,10 +219,10 @@ class _WatchStream:
     async def _create(self, request: pb.WatchCreateRequest) -> None:
         key = request.key or _FROM_KEY
         reason = ""
-        # Keys under /registry/ hold Kubernetes objects. A caller whose permission covers only one namespace
-        # must not read history from before that namespace's creation, which may belong to a deleted namespace
-        # of the same name. If the watch starts that early, this becomes the revision of the creation, and the
-        # watch is cancelled as if older revisions were compacted. Otherwise it stays 0.
+        # Unlike etcd, this server applies Kubernetes RBAC to the keys of Kubernetes objects. A namespace can
+        # be deleted and created again, and permission for the new one must not expose the old one's history.
+        # If the watch would do that, `first_readable` is the revision that created the new namespace, and the
+        # watch is cancelled as if all older revisions were compacted. Otherwise it is 0.
         first_readable = 0
         if request.range_end not in (b"", _FROM_KEY) and key >= request.range_end:
             reason = WATCH_RANGE_EMPTY
@@ -260,8 +260,8 @@ class _WatchStream:
             )
             return
         start = request.start_revision
-        # Until its first compaction, etcd treats the start revision -1 (NEVER_COMPACTED) like 0, which means
-        # "from the next revision on". Our store's `compact_revision` is 0 until its first compaction.
+        # NEVER_COMPACTED is -1, which is etcd's compact revision before its first compaction (ours is 0).
+        # Until then, etcd accepts -1 as a start revision and treats it like 0, "from now on". Do the same.
         if start == NEVER_COMPACTED and not self._store.machine.compact_revision:
             start = 0
         # Always ask for prev_kv, so that watches of the same keys get the same batches from the store. The
@@ -352,6 +352,7 @@ class _WatchStream:
             header=self._headers.without_revision(),
             watch_id=watch.id,
             canceled=True,
+            # Where our store has 0 for "no compaction yet", etcd sends -1.
             compact_revision=compact_revision or NEVER_COMPACTED,
         )
         await self._context.write(response.SerializeToString())

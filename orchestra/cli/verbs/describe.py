@@ -3,8 +3,9 @@
 This module fetches the data. Each kind has a "printer", the code that formats its objects for `get` and
 `describe`. The printer also chooses the related objects.
 
-To start faster, describing a single object runs as a "short read": on a blocking socket, without importing
-asyncio. If a request fails or needs a second page, for example, the whole command is run again with asyncio.
+Importing asyncio is slow, so a command that describes a single object first tries a "short read": it sends
+its requests on a blocking socket. If it needs more than simple, successful requests (for example, a list has
+a second page), the attempt is abandoned before any output, and the command is run again with asyncio.
 
 A `Session` is one run of a command: its parsed options, its API client and its output. `FoundObjects` has the
 fetched `objects`, and in `failures` the errors for those that could not be fetched.
@@ -91,7 +92,7 @@ async def _scheduling_hint(session: Session, obj: ApiObject) -> list[str]:
 
     if not await hints.unschedulable_pods(session, obj):
         return []
-    # A short read ends here, and the command starts again on an event loop.
+    # The hint needs asyncio. During a short read, this call raises, and the command is run again.
     session.require_event_loop()
     return await hints.scheduling_hint(session, obj)
 
@@ -134,11 +135,11 @@ async def _describe(session: Session) -> int:
         raise UsageError('you must specify the type of resource to describe: see "orchestra api-resources"')
     check_arguments(session, selection, need_names=False)
     if filenames(session) or selection.targets:
-        # `custom` includes custom objects. With `need_names=False`, a kind need not be followed by names.
+        # With `custom=True`, custom resources are found too.
         found = await find(session, need_names=False, custom=True)
         found = await _add_prefix_matches(session, selection, found)
     else:
-        # `session.namespace` is "" with --all-namespaces, and otherwise `session.settings.namespace`.
+        # `session.namespace` is "" with --all-namespaces.
         found = await list_all(session, selection.kinds, session.namespace)
         if not found.objects:
             suffix = f" in {session.settings.namespace} namespace."

@@ -50,16 +50,16 @@ async def remove(
 ) -> None:
     """Drains a host, takes its master and its node out of the cluster, and uninstalls Orchestra.
 
-    With `is_away`, the host cannot be reached, so it is only removed from the cluster. `force` overrides the
-    checks for volumes and for pods without a controller. `delete_data` also deletes its persistent volumes.
+    With `is_away`, the host cannot be reached, so it is only removed from the cluster. `force` removes it
+    even if it stores a bound PersistentVolume, and is passed to the drain as in `kubectl drain --force`.
+    `delete_data` also deletes the host's persistent volumes.
 
     Raises: OrchestraError.
     """
     await check_removable(cluster, remote, force=force)
     if not is_away and await cluster.get_node(remote.name) is not None:
         await cluster.drain(remote, force=force)
-    # For MASTER this removes the host from the Raft group, if it is a member. For AGENT, below, it revokes
-    # the credentials of the host's agent.
+    # If the host runs a master, take that out of the masters' Raft group.
     await cluster.remove_from_cluster(remote.name, MASTER)
     if is_away:
         remote.show_note("Orchestra stays on its disk.")
@@ -69,6 +69,7 @@ async def remove(
             )
     else:
         await uninstall(remote, delete_data=delete_data)
+    # Revoke the credentials of the host's agent.
     await cluster.remove_from_cluster(remote.name, AGENT)
     await cluster.run("delete", "node", remote.name, "--ignore-not-found")
     remote.show_step("removed")
@@ -86,6 +87,7 @@ async def uninstall(remote: RemoteHost, *, delete_data: bool) -> None:
         folder = str(remote.installed.settings[role].get("data-dir", DATA_DIRS[role]))
         await remote.run_orchestra("service", "uninstall", role)
         if role == AGENT:
+            # This stops the node's pods, and deletes all of the agent's data except persistent volumes.
             await remote.run_orchestra("agent", "--reset", f"--data-dir={folder}")
             if delete_data:
                 await shell.run(f"{_DELETE_CONTENT} && {_REMOVE_IF_EMPTY}", f"{folder}/{VOLUMES_FOLDER}")
@@ -97,8 +99,8 @@ async def uninstall(remote: RemoteHost, *, delete_data: bool) -> None:
         folders.append(folder)
     # An unfinished restore from a backup leaves its copy of the backup in this folder.
     await shell.run('rm -rf "$1"', restoring.RESTORE_FOLDER)
-    # An interrupted upgrade leaves a record of the version to roll back to. This clears that record.
-    await remote.set_fallback("")
+    # During an upgrade, the host records the previous version as a fallback. Clear any leftover record.
+    await remote.set_fallback(release="")
     # Delete all installed versions of Orchestra, and note that the host now has nothing installed.
     await releases.remove_all(shell)
     remote.installed = Installation()

@@ -45,7 +45,7 @@ _RESTART_DELAY_MAX_SECONDS = 10.0
 _BACKOFF_RESET_SECONDS = 30.0
 # How long a child may take to exit after SIGABRT, before it gets SIGKILL.
 _ABORT_SECONDS = 5.0
-# The longest single wait for events. If the machine is paused, a deadline draws nearer by at most this much.
+# The longest timeout of one `select` call. A longer wait is split into several calls.
 _WAIT_MAX_SECONDS = 15.0
 # This is at least a pipe's capacity, so that one read takes all pending output.
 _READ_BYTES = 1 << 20
@@ -117,7 +117,7 @@ class ServiceSupervisor:
             [self._output, self._signals, self._notify_socket.fileno()], [], [], seconds
         )[0]
         # If the machine was paused (a suspended VM, say), the wait took longer than `seconds`. The child
-        # could not run either, so the excess does not count toward its deadline.
+        # could not run either, so at most `seconds` (and thus _WAIT_MAX_SECONDS) count toward its deadline.
         self._seconds_left -= min(time.monotonic() - began, seconds)
         code = self._child.poll() if self._child else None
         with contextlib.suppress(BlockingIOError):
@@ -125,8 +125,8 @@ class ServiceSupervisor:
         if self._notify_socket.fileno() in readable:
             self._handle_notification(self._notify_socket.recv(4096).decode(errors="replace"))
         if self._signals in readable:
-            # Read only one signal. A second one could be a SIGCHLD for an exit after `poll()` above. It has
-            # to stay in the pipe, so that the next `select` returns at once and the exit is noticed.
+            # Each byte in the pipe is one signal. Read just one: the child may have exited since `poll()`
+            # above, and its SIGCHLD must then stay in the pipe, so that the next `select` returns at once.
             self._handle_signal(os.read(self._signals, 1)[0])
         if code is not None:
             self._handle_exit(f"exited with code {code}" if code >= 0 else f"was ended by signal {-code}")
@@ -181,7 +181,7 @@ class ServiceSupervisor:
         self._seconds_left = _ABORT_SECONDS
 
     def _handle_notification(self, message: str) -> None:
-        """Handles an sd_notify message. A ready child repeats its status in each watchdog notification."""
+        """Handles an sd_notify message. Once the child is ready, any message resets the watchdog timer."""
         if self._child is None or self._is_aborted:
             return
         fields = dict(line.partition("=")[::2] for line in message.splitlines())
@@ -271,12 +271,12 @@ def main(role: str, root: str, program: str, mode: str, *seconds: str) -> None:
     """
     layout = ServiceLayout(role, Path(root))
     timeouts = ChildTimeouts(*map(float, seconds))
-    # In the loaded state, the identity of a process that has exited is "".
+    # `former.supervisor` and `former.child` are "" unless that process is still running.
     former = load_state(layout.state)
     if former.supervisor:
         sys.exit(f"error: the {role} has a supervisor already: see orchestra service status {role}")
-    # If the former supervisor was killed, its child may still run, without a log and a watchdog. It is
-    # stopped here, since this supervisor starts a child of its own.
+    # If the former supervisor was killed, its child may still be running. Stop it, since this supervisor
+    # starts a child of its own.
     stop_process(former.child, timeouts.stop)
     _configure_process(layout)
     if mode == "detach" and os.fork():

@@ -4,8 +4,8 @@ The leader is the one master (control plane server) that takes the backups at th
 cluster's key-value store, with etcd's API (`Range`, `Put`, `Txn`). `guards` are the comparisons of a
 transaction that make a write fail once this master no longer leads.
 
-`scheduled.py` reads and writes the record. A series is the set of backups of one cluster: its random name is
-part of each file name, and when old backups are deleted, only those of the same series are.
+`scheduled.py` reads and writes the record. A series is the set of backups of one cluster. Its random name is
+part of each file name, so that a cluster deletes only its own old backups.
 """
 
 import contextlib
@@ -31,13 +31,13 @@ class BackupProgress:
 
     # The id of the cluster that wrote the record. A restored cluster has another id.
     cluster: str
-    # A random name for the series. The cluster's id would not do, because it is a hash of startup flags such
-    # as --initial-cluster. A cluster that is set up again from scratch with the same flags would get the same
-    # id, and so delete the old cluster's backups as its own.
+    # A random name for the series. The cluster's id is not unique enough, because it is derived from the
+    # masters' startup flags. A new cluster with the same flags would get the same id, and so would delete the
+    # old cluster's backups.
     series: str
-    # Of the last successful backup: its Unix time, its size in bytes, and the version of the cluster's
-    # keyring (its cryptographic keys) at that time. All are 0 before the first backup. When the version
-    # changes, an Event tells the user to save the new keys, which a restore needs.
+    # Of the last successful backup: its Unix time, its size in bytes, and the version of the cluster's set of
+    # encryption and signing keys (the keyring) at that time. All are 0 before the first backup. When the
+    # version changes, an Event tells the user to save the new keys, which a restore needs.
     taken: int = 0
     size: int = 0
     keyring_version: int = 0

@@ -1,7 +1,7 @@
 """Compiles the CEL validation rules (`x-kubernetes-validations`) of a custom resource's schema.
 
 `checks/costs.py` calls it when a CustomResourceDefinition is written, and `rules.py` when an object is
-validated. The result is cached in the `node`, which is the compiled schema of one value. Compilation is
+validated. A schema is a tree of `SchemaNode`s, each of which caches its own compiled rules. Compilation is
 charged to the validation's budget in "steps" of about a microsecond each (see `work_limit.py`).
 
 A node's `map_values` is the schema in `additionalProperties`, its `constraints` are the keywords that limit a
@@ -30,7 +30,7 @@ class CompiledValidationRule(NamedTuple):
     program: cel.Program | str
     # The same for `messageExpression`. None if the rule has none, or if `program` is an error.
     message: cel.Program | str | None
-    # The parsed `fieldPath`: where a failure is reported, relative to the node.
+    # The rule's `fieldPath`, split into its components: where a failure is reported, relative to the node.
     field_path_steps: Path
 
     @property
@@ -120,8 +120,8 @@ def _expand_node(schema: Mapping[str, Any]) -> Mapping[str, Any]:
     texts = [value for value in node.constraints.enum if isinstance(value, str)]
     return {
         **vars(node.constraints),
-        # CEL's cost estimate reads `enum` only to find the longest string, as the maximum size of the value.
-        # Passing just that string saves it from scanning a long list again and again.
+        # CEL's cost estimate uses `enum` only for an upper bound on the length of a string. Passing just the
+        # longest value gives the same bound, and is faster for a long enum.
         "enum": [max(texts, key=lambda text: len(text.encode(errors="replace")))] if texts else [],
         "type": node.type,
         "nullable": node.nullable,

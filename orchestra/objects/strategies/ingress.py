@@ -4,9 +4,9 @@ An Ingress routes HTTP requests from outside the cluster to Services. The base c
 documents each attribute and hook of a strategy.
 
 Syntax checks (`names.*` and `*_problem`) return an error message, or None if the text is valid. `with_paths`
-yields each item of a list with its field path, such as `spec.rules[0]`. `ingressRuleValue` is the embedded Go
-struct that holds a rule's `http`; JSON does not show it. CLASS_ANNOTATION is `kubernetes.io/ingress.class`,
-and SERVICE_NAME is the label `kubernetes.io/service-name` of EndpointSlices.
+yields each item of a list with its field path, such as `spec.rules[0]`. Objects are Kubernetes' protobuf
+messages, in which a rule's `http` is at `rule.ingressRuleValue.http`. CLASS_ANNOTATION is
+`kubernetes.io/ingress.class`, and SERVICE_NAME is the label `kubernetes.io/service-name` of EndpointSlices.
 """
 
 from collections.abc import Iterator, Sequence
@@ -100,12 +100,13 @@ class IngressStrategy(Strategy[networking.Ingress]):
                 f'annotation "{CLASS_ANNOTATION}" is deprecated, '
                 "please use 'spec.ingressClassName' instead",
             )
-        # The warnings about annotations apply to both creates and updates.
-        yield from self.update_warnings(obj, obj)
+        # A create gets the warnings of an update too. They do not depend on `old`.
+        yield from self.update_warnings(new=obj, old=obj)
 
     def update_warnings(self, new: networking.Ingress, old: networking.Ingress) -> Iterator[Violation]:
-        # OWN_CLASS is the IngressClass of Orchestra's built-in controller. It ignores an unsupported
-        # annotation with a warning, but refuses to serve the Ingress if the annotation would restrict access.
+        # OWN_CLASS is the IngressClass of Orchestra's built-in controller, which supports only some of
+        # ingress-nginx's annotations. It ignores the others with a warning. If ignoring one would be unsafe
+        # (one that requires authentication, for example), it refuses to serve the Ingress instead.
         if class_of(new) == OWN_CLASS:
             from orchestra.objects.network.ingress_annotations import parse_ingress_settings
 
@@ -154,14 +155,14 @@ class IngressStrategy(Strategy[networking.Ingress]):
             out.line("TLS:")
         for tls in spec.tls:
             what = f"{tls.secretName} terminates" if tls.secretName else "SNI routes"
-            out.line(f"{what} {','.join(tls.hosts)}", 1)
+            out.line(f"{what} {','.join(tls.hosts)}", level=1)
         out.line("Rules:")
         rules = [rule for rule in spec.rules if rule.ingressRuleValue.HasField("http")]
         out.table(("Host", "Path", "Backends"), [] if rules else [("*", "*", default)])
         for rule in rules:
-            out.line(f"{rule.host or '*'}\t", 1)
+            out.line(f"{rule.host or '*'}\t", level=1)
             for path in rule.ingressRuleValue.http.paths:
-                out.line(f"\t{path.path} \t{backends.text(path.backend)}", 2)
+                out.line(f"\t{path.path} \t{backends.text(path.backend)}", level=2)
         out.annotations(obj.metadata.annotations)
 
 
@@ -264,7 +265,9 @@ def _validate_backend(errors: FieldErrors, backend: networking.IngressBackend, p
             errors.invalid(path, "", "cannot set both port name & port number")
         elif port.name:
             errors.check(f"{path}.service.port.name", port.name, names.port_name)
-        elif check_not_empty(errors, path, port.number, "port name or number is required"):
+        elif not port.number:
+            errors.required(path, "port name or number is required")
+        else:
             validate_port_number(errors, f"{path}.service.port.number", port.number)
 
 

@@ -1,6 +1,7 @@
-"""Checks that a TLS Secret holds a certificate and its private key. If not, writing it causes a warning.
+"""Checks that a TLS Secret holds a certificate and the matching private key.
 
-The texts are those of Go's `tls.X509KeyPair`, which kube-apiserver passes on.
+A Secret that fails the check is still stored, but the client gets a warning. As in kube-apiserver, the
+warnings are the error messages of Go's `tls.X509KeyPair`.
 """
 
 from base64 import b64decode

@@ -1,11 +1,14 @@
-"""Keeps a master's `Registry` of served kinds in sync with the stored CustomResourceDefinitions (CRDs).
+"""Keeps the API server's `Registry` of served kinds in sync with the CustomResourceDefinitions (CRDs).
 
-`DefinedKinds.run` watches the CRDs, so the registry normally lags only by moments. Code that must not see any
-lag calls `catch_up` first: API discovery, a request for an unknown kind, and controllers that need all kinds.
+Each master (control plane server) has its own registry. `DefinedKinds.run` watches the stored CRDs, so the
+registry normally lags only by moments. Code that must not see any lag, such as API discovery, calls
+`catch_up` first.
 
-A `CustomDefinition` is the parsed form of an established CRD. It has a `CustomVersion` for each API version.
-A `GuardedStore` is the key-value store with a deadline on each call; `unguarded` is the store without that.
-`as_api_errors` converts the store's errors to API errors, such as `Expired` for a compacted revision.
+A `CustomDefinition` is the parsed form of an established CRD. Its `versions` has a `CustomVersion`, with the
+schema, for each entry of `spec.versions`.
+
+A `GuardedStore` wraps the key-value store, and puts a deadline on each call. Its `unguarded` is the wrapped
+store. `as_api_errors` converts that store's errors to API errors, such as `Expired` for a compacted revision.
 """
 
 import asyncio
@@ -97,17 +100,18 @@ class DefinedKinds:
         if request.operation is DELETE:
             return
         if request.dry_run:
+            # A dry run commits nothing, so the precondition below would not reveal an outdated cache.
             await self.catch_up()
         if request.kind not in self._kinds:
             raise NotFound("the server could not find the requested resource", kind=request.kind.resource)
-        # `view` is the `CustomVersion` in which the request is written. A change of the CRD's spec creates
-        # new instances, so one that is not in the current definition is outdated.
-        view = request.write_options.view
+        # The `CustomVersion` that was looked up for the request's apiVersion when the request arrived. If the
+        # CRD's spec has changed since then, the current definition has a different instance.
+        requested_version = request.write_options.view
         definition = self._kinds.definition(request.kind)
         if (
-            view is not None
+            requested_version is not None
             and definition is not None
-            and definition.versions.get(view.api_version) is not view
+            and definition.versions.get(requested_version.api_version) is not requested_version
         ):
             raise PreconditionsOutdated
         key = definition_key(request.kind)
@@ -233,6 +237,7 @@ def _decode_definition(kv: KeyValue, before: "CustomDefinition | None") -> Defin
     stored = ObjectDecoder().decode(CUSTOM_RESOURCE_DEFINITION, kv)
     if not is_condition_true(stored, ESTABLISHED):
         return DefinitionState(kv.mod_revision)
+    # `describes` compares the spec and the names.
     definition = before if before is not None and before.describes(stored) else CustomDefinition(stored)
     if definition_key(definition.kind) != kv.key:
         raise BadRequest(f'"{stored.metadata.name}" has the accepted plural "{definition.kind.plural}"')

@@ -1,14 +1,16 @@
 """`ObjectStore`: reads and writes typed objects with the semantics of Kubernetes' API.
 
 The APIs, controllers and scheduler of a master (a control plane server) all use it. This module has the
-reads, and assembles the parts. The methods that write are inherited from a chain of base classes in `verbs/`,
-which ends with `PodWriter`. These also provide `_retrier`, whose `read` fetches one object's stored entry,
-`_lister`, which reads pages of entries, `_filter`, which builds the `Filter` that selects a list's objects,
-and `_custom`, which converts custom objects (those of CustomResourceDefinitions) and encodes them.
+reads, and assembles the parts. The methods that write are inherited from `PodWriter` and its base classes in
+`verbs/`. These attributes are inherited too:
 
-The parameter `form` is a `Resource`: a kind in one API group and version, as a client requests it.
-`form.stored` is the `Kind` under which its objects are stored. Custom objects are converted to the form's
-version when they are read, if they are stored in another.
+- `_retrier.read` fetches one object's entry (key, value and revision) from the key-value store.
+- `_lister` reads pages of entries, and `_filter` builds the `Filter` that selects a list's objects.
+- `_custom` converts and encodes custom objects (those of CustomResourceDefinitions).
+
+The parameter `form` is the API version of a kind that a client has asked for, such as `example.com/v2`
+widgets. `form.stored` is that kind as the store knows it, independent of the version. A custom object that is
+stored in another version is converted when it is read.
 """
 
 import random
@@ -69,13 +71,12 @@ class ObjectStore(PodWriter):
     kinds: the registry of served kinds.
     remote: the client for webhooks and aggregated servers.
     reviewers: additional dynamic admission steps, which run after the admission policies and before the
-        webhooks. They also see Orchestra's own writes.
+        webhooks.
     authorize: implements the CEL variable `authorizer` of admission policies and match conditions.
     author: returns the user who makes the current write. The default reads a context variable.
     encrypts: returns whether `store` encrypts the objects of a kind.
-    configurations: the cache of admission webhook and policy configurations.
-    defined: tracks the CustomResourceDefinitions.
-    webhooks: calls the admission webhooks.
+    configurations, defined, webhooks: the cache of admission webhook and policy configurations, the cache of
+        CustomResourceDefinitions, and the caller of admission webhooks. They are created if not given.
     """
 
     def __init__(
@@ -157,7 +158,7 @@ class ObjectStore(PodWriter):
 
     async def check_guards(self) -> None:
         """Checks the guards without writing. Raises: Unavailable if one does not hold."""
-        await self._guarded_store.commit((), ())
+        await self._guarded_store.commit(compare=(), ops=())
 
     async def newest_revision(self) -> int:
         """Returns the revision of the newest write that any master has acknowledged."""
@@ -197,7 +198,7 @@ class ObjectStore(PodWriter):
             bare = [type(obj)() for obj in objects]
             for copy, obj in zip(bare, objects, strict=True):
                 copy.metadata.CopyFrom(obj.metadata)
-            # `adopt` marks each message as an object of this custom kind.
+            # All custom kinds share one protobuf class. `adopt` fills in the apiVersion and the kind.
             return [form.adopt(obj) for obj in bare]
 
     async def get(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT:
@@ -247,7 +248,7 @@ class ObjectStore(PodWriter):
         """Like `list`, but returns protobuf bytes for a client. Objects are decoded only to match selectors.
 
         revision: the list is at least as new as this revision, or with `exact` at exactly this revision.
-        expiring: whether continue tokens also expire by age, as in Kubernetes.
+        expiring: whether a continue token expires after five minutes, even if its revision is not compacted.
         form: the version in which custom objects are selected and returned. None returns them as stored.
         Raises: the errors of `list`, and DeadlineExceeded if the store does not reach `revision` soon.
         """
@@ -310,8 +311,8 @@ class ObjectStore(PodWriter):
         self, kind: Kind, namespace: str, name: str, form: Resource | None = None
     ) -> autoscaling.Scale:
         """Reads an object's Scale. `form` is the version of a custom object. Raises: NotFound."""
-        # If `form` is None for a custom kind, use the CRD's storage version. The helper for that is shared
-        # with writes, so it takes and returns the form in `WriteOptions.view`.
+        # For a custom kind, `form` defaults to the CRD's storage version. `WriteOptions` only serves to carry
+        # the form, in its field `view`, to the helper that applies this default and back.
         form = self._with_custom_version(kind, WriteOptions(view=form)).view
         scaling.check_scalable(form or kind, name)
         obj = await self.get(kind, namespace, name)

@@ -22,11 +22,11 @@ class ReplyCache:
     """Encoded replies by query. It evicts nothing: `responder.py` clears it if `size_bytes` is too large."""
 
     def __init__(self) -> None:
-        # The replies, without their ids. The servers read this dictionary directly, so it is never replaced.
+        # The replies, without their ids. Readers keep a reference to this dictionary, so do not reassign it.
         self.by_query: dict[QueryKey, bytes] = {}
-        # The queries that have each dependency. The key is the dependency's hash, and a single query is
-        # stored without a list, which saves two fifths of the memory. A hash collision only removes a reply
-        # too early. A query may still be listed here after another of its dependencies has removed its reply.
+        # Maps `hash(dependency)` to the queries whose replies depend on it. Storing only the hash, and a
+        # single query without a list, saves memory. A hash collision is harmless: it removes a reply too
+        # early. A query may still be listed here after another of its dependencies has removed its reply.
         self._by_dependency: dict[int, QueryKey | list[QueryKey]] = {}
         # The estimated memory of both dictionaries.
         self.size_bytes = 0

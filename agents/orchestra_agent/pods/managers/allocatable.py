@@ -40,9 +40,9 @@ class Allocatable:
     def resources_for(self, uid: str) -> NodeResources:
         """Returns the allocatable resources, and how much of them all pods except the pod `uid` request."""
         if uid.startswith(PROXY_UID):
-            # This UID prefix marks the static pods of the node's HTTP proxy for Ingresses, which bypass the
-            # scheduler. So they do not count against other pods, and are always admitted: an empty
-            # NodeResources limits nothing.
+            # Orchestra runs its ingress proxy in static pods, whose UIDs begin with PROXY_UID. The scheduler
+            # does not place them, so they do not count against other pods. They are always admitted, because
+            # an empty NodeResources limits nothing.
             return NodeResources()
         used = {"pods": 0}
         for worker in self._registry.active_workers():
@@ -64,7 +64,7 @@ class Allocatable:
     async def enforce(self, runtime: Runtime) -> None:
         """Limits all pods together to the allocatable memory, if the node has cgroups.
 
-        It also sets their share of CPU time, as if together they requested the allocatable CPU.
+        It also sets the CPU weight of the pods' parent cgroup, in proportion to the allocatable CPU.
         """
         # `missing` is the reason why cgroups or some of their controllers are unavailable. `version` is 1 or
         # 2, or 0 without cgroups.

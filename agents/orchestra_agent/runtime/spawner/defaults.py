@@ -15,19 +15,22 @@ if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner import protocol
     from orchestra_agent.runtime.spawner.config import ProcessConfig, SpawnerDecisions
 
-# `open` creates a pod's sandbox. A `leased` pod is killed when the node's lease expires, which is a deadline
-# that the control plane extends while the agent reaches it. `host_names` shares the node's UTS namespace, and
-# `user_ids` is the file that records the pod's range of user ids. `files` has the text of each file that all
-# containers of the pod see, such as /etc/hosts.
+# `open` creates a pod's sandbox.
+# - `leased`: whether the pod is killed if the node is out of contact with the control plane for too long.
+# - `host_names`: whether the pod shares the node's UTS namespace.
+# - `user_ids`: with `hostUsers: false`, the file that records the range of user ids reserved for the pod.
+# - `files`: the text of each file that all containers of the pod see, such as /etc/hosts.
 _OPEN: protocol.OpenOptions = {
     "hostname": "", "share_pids": False, "tmpfs": (), "limits": {}, "leased": False, "files": {},
     "host_names": False, "host_pids": False, "host_ipc": False, "sysctls": {}, "own_network": False,
     "user_ids": "",
 }  # fmt: skip
-# `start` starts a container. `scratch` is the directory for its writable layer, and `beside` is a container
-# whose PID namespace it joins. `agent` is the agent's /proc/PID, through which the spawner opens hostPath
-# volumes. `base` selects the container's root file system: for example, "image" is the image's `layers`, and
-# "node" is the host's files. With "programs", the container sees only the host paths in the list `shown`.
+# `start` starts a container.
+# - `scratch`: the directory for its writable layer.
+# - `beside`: a container whose PID namespace it joins.
+# - `agent`: the agent's /proc/PID, through which the spawner opens hostPaths in the agent's mount namespace.
+# - `base`: its root file system. "image" is the image in `layers`. Orchestra can also run a container without
+#   an image, on an overlay of the host's `/` ("node"), or on just the host paths in `shown` ("programs").
 _START: protocol.StartOptions = {
     "cwd": "", "scratch": "", "limits": {}, "oom_score": 0, "stdin": False, "tty": False, "mounts": (),
     "agent": "", "beside": "", "base": "node", "layers": (), "shown": (), "image_volumes": (),
@@ -40,14 +43,14 @@ _STATS: protocol.StatsOptions = {"pod": ""}
 # `remember` stores a checkpoint of a pod's state, for the agent's next start. `settled` lists the containers
 # whose exits the checkpoint includes, so that the spawner can forget these exits.
 _REMEMBER: protocol.RememberOptions = {"settled": ()}
-# A death notice is the gRPC call by which the spawner informs a master that the agent has died. The call
-# stays open for `stays_s` seconds, so that the master notices if the whole machine goes down too.
+# `bequeath` sets up the death notice: a gRPC call that the spawner makes to the control plane if the agent
+# dies. The spawner keeps that call open for up to `stays_s` seconds. If it breaks, the control plane knows
+# that the whole machine has gone down too.
 _DEATH_NOTICE: protocol.DeathNoticeOptions = {"stays_s": 0.0, "tls": ()}
-# `list` asks for the pods and containers that a restarted agent takes over. With `try_users`, the spawner
-# also tests whether pods on this node can have user namespaces.
+# `list` asks for the pods and containers that a restarted agent takes over. With `try_users`, the reply also
+# says whether this node can run pods with `hostUsers: false`.
 _LIST: protocol.ListOptions = {"agent": "", "try_users": False}
-# The default keys of each operation that has any. "bequeath" sets the death notice; released versions use
-# that name.
+# The default keys of each operation that has any.
 _BY_OPERATION: dict[str, Mapping[str, object]] = {
     "open": _OPEN, "start": _START, "execute": _EXECUTE, "stats": _STATS, "remember": _REMEMBER,
     "bequeath": _DEATH_NOTICE, "list": _LIST,
@@ -55,8 +58,8 @@ _BY_OPERATION: dict[str, Mapping[str, object]] = {
 
 # `named_groups` adds the user's groups from /etc/group, and `keeps_groups` keeps the agent's. `unmasked`
 # leaves all of /proc and /sys visible. `confined` means that the pod's Kubernetes namespace enforces the Pod
-# Security level baseline or restricted, so the host's files are hidden from it. `of_image` means that the
-# container runs an image, and `hides_accounts` that a volume covers the image's /etc/passwd or /etc/group.
+# Security level baseline or restricted. `of_image` means that the container runs an image, and
+# `hides_accounts` that a volume covers the image's /etc/passwd or /etc/group.
 # `is_ambient` makes the capabilities ambient, and `is_batch` selects the scheduling policy SCHED_BATCH.
 _SECURITY: protocol.SecuritySettings = {
     "user": None, "group": None, "groups": (), "named_groups": False, "capabilities": 0, "privileged": False,
@@ -66,14 +69,14 @@ _SECURITY: protocol.SecuritySettings = {
 }  # fmt: skip
 # The keys of a process's configuration that the spawner sets itself, and that are in no request. The "child"
 # is the process that the spawner forks to run the container or the command.
-# - `cgroup_view`: a pair of the mounts at /sys/fs/cgroup and whether the container gets a cgroup namespace.
+# - `cgroup_view`: (what to mount at /sys/fs/cgroup, whether the container gets a cgroup namespace).
 # - `cgroup_files`: the files that the child writes to in order to join its cgroups.
 # - `cgroup`, `cgroup_namespace_fd`: the cgroup and cgroup namespace that a command of `execute` joins.
 # - `no_devices_in_volumes`: whether the image and the volumes are mounted with nodev.
 # - `spawner_proc`: the spawner's /proc/PID, through which the child reaches the spawner's mount namespace.
 # - `own_terminal`: whether the child creates its pseudo-terminal itself, in the container's /dev/pts.
-# - `hand_over_fd`: with `hostUsers: false`, a second, privileged child builds the root file system. It sends
-#   the finished mount namespace to the container's first process through this socket.
+# - `hand_over_fd`: with `hostUsers: false`, the child lacks the privileges to build its root file system, so
+#   a second child does that. This is the socket on which it sends the finished mount namespace to the first.
 _DECISIONS: SpawnerDecisions = {
     "seccomp_filter": b"", "cgroup_view": ((), False), "cgroup_files": (), "cgroup": "",
     "cgroup_namespace_fd": -1, "no_devices_in_volumes": False, "spawner_proc": "", "own_terminal": False,

@@ -12,7 +12,7 @@ INTEGER_MAX: Final = (1 << 32) - 1
 class HpackError(Exception):
     """A header block cannot be decoded.
 
-    This is fatal for the connection, whose tables are now out of sync.
+    This is fatal for the connection, because the HPACK dynamic tables of the two peers may now differ.
     """
 
 

@@ -51,8 +51,8 @@ def _usage_rule(resource: str) -> AccessRule:
 def _admin_rule(verb: str, resource: str, *fields: str) -> AccessRule:
     """Returns the rule for a method that needs cluster-admin, because its caller could gain all other rights.
 
-    The first right describes the call in the audit log. `fields` are the request's fields that can hold the
-    name of its target; at most one of them is set.
+    The rule requires two rights: `verb` on `resource`, so that the audit log shows what was requested, and
+    EVERYTHING. `fields` are the request's fields that can name the target; at most one of them is set.
     """
     return lambda request: (
         Attributes(
@@ -83,7 +83,7 @@ def _read_backup_rule(request: Any) -> Sequence[Attributes]:
 
 # The rules by service and method.
 _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
-    # The other methods of this service are in `request_info.RIGHTS`.
+    # `rules_for` adds the rules for this service's other methods, whose names are the keys of RIGHTS.
     "api.v1.Objects": {
         "Kinds": any_user,
         "Evict": lambda request: (
@@ -100,10 +100,10 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "Pods": _usage_rule("pods"),
         "Stats": _named_rule(Attributes("get", "", "nodes", subresource="proxy"), "name"),
     },
-    # This service explains why an object is not in its desired state (Why) and how a URL is routed (WhyUrl).
-    # History returns the resource usage and events of the last 24 hours. The handlers omit what the caller
-    # may not read. CopyHistory copies that history from the leader, and AddMarks reports users' changes to
-    # the leader. The handlers of these two refuse every caller that is not a master.
+    # Overview, Why and WhyUrl summarize the cluster, and explain an object's state and a URL's routing.
+    # History returns the resource usage and events of the last 24 hours. These handlers omit what the caller
+    # may not read. Masters use CopyHistory and AddMarks to exchange that history among themselves, and these
+    # two handlers refuse every other caller.
     "insight.v1.Insight": dict.fromkeys(
         ("Overview", "Why", "WhyUrl", "History", "CopyHistory", "AddMarks"), any_user
     ),
@@ -120,8 +120,8 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "PromoteMember": _admin_rule("update", "members", "member"),
         "MoveLeader": _admin_rule("update", "members", "member"),
         "Snapshot": requires_orchestra_right("get", "snapshots"),
-        # Returns the root certificate of the CA with which the cluster issues HTTPS certificates for private
-        # host names, such as app.lan.
+        # Orchestra has its own CA for HTTPS sites under private host names, such as app.lan. This returns the
+        # CA's certificate, which is public.
         "HomeRoot": any_user,
         # Returns the webhooks and APIServices that do not work.
         "CheckExtensions": lambda request: [
@@ -130,6 +130,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
     },
     "backups.v1.Backups": {
         "Read": _read_backup_rule,
+        # HasVolume asks whether a volume's node has its data. PutVolume uploads that data from a backup.
         "HasVolume": requires_orchestra_right("get", "snapshots"),
         "PutVolume": _admin_rule("update", "snapshots"),
     },
@@ -138,8 +139,8 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         # The Push calls deliver logs, exec streams and resource usage that a master has asked for. They must
         # present a random ID that was sent only to that node.
         **dict.fromkeys(("Session", "PushLog", "PushStream", "PushUsage"), requires_right(CONNECT_AGENT)),
-        # A node's container runtime calls these to report that the agent has died but the pods still run.
-        # Vouch is a single report. Attend is a stream that stays open while the node waits for a new agent.
+        # When an agent dies, the parent process of the node's containers reports that they are still running.
+        # It calls either Vouch, which returns at once, or Attend, which stays open until an agent is back.
         **dict.fromkeys(("Vouch", "Attend"), _named_rule(CONNECT_AGENT, "node")),
         # Returns other nodes from which the layers of an image can be downloaded.
         "FindImage": requires_right(CONNECT_AGENT),

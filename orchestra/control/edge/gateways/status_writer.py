@@ -4,8 +4,9 @@ It writes the statuses of GatewayClasses, Gateways and routes (objects such as H
 Service for each Gateway, and creates the GatewayClass `orchestra`. It works from plans, which are the routing
 rules and conditions that the `Planner` has computed for each object, and from the nodes' reports.
 
-Nodes run an HTTP proxy, and a *front* is a port on which these proxies listen. For each port of its
-listeners, a Gateway gets a front of its own (`plan.fronts`), to which its Service ("front Service") leads.
+Nodes run an HTTP proxy. A *front* is one listening port of that proxy, like a frontend in HAProxy. A Gateway
+gets a front of its own for each port in `spec.listeners` (`plan.fronts`). The Gateway's Service, called a
+"front Service", forwards traffic to these fronts.
 
 The `Edge` holds the state that the HTTP routing controllers share on the leader (the master that runs the
 controllers). Its `table` has the merged routing rules, and its `proxies` has the nodes' reports.
@@ -52,7 +53,8 @@ from orchestra.store.informer import Informer
 
 # CLASS is "orchestra", the name of the default GatewayClass.
 DEFAULT_CLASS_REF: Final = ResourceRef(GATEWAY_CLASS, "", CLASS)
-# While many routes are being created, a Gateway's attachedRoutes is written at most this often.
+# The minimum time between two reconciles of a Gateway. Each new route changes its status (attachedRoutes), so
+# many new routes would otherwise cause as many writes.
 _COOLDOWN_NS: Final = NS_PER_SECOND // 10
 # When to retry a refused write of a Service. No watch event shows that a quota or a webhook would now admit
 # it.
@@ -141,7 +143,7 @@ class GatewayStatusReconciler:
             source = str(key)
             # Why a proxy has refused the route's rules, or "".
             refusal = self._edge.proxies.refusal_reason(source)
-            # The route's rules that are not served, as when those of older objects take precedence.
+            # The route's rules that are not served, for example because an older route has the same match.
             conflicts = self._edge.table.conflicts_of(source)
             await self._write_status(
                 obj, lambda before: statuses.route_status(before, plan, refusal, conflicts, now)
@@ -164,8 +166,8 @@ class GatewayStatusReconciler:
     ) -> ReconcileResult:
         plan = self._planner.gateways.get(key)
         if plan is None and obj is not None and self._is_orphaned(key, obj):
-            # Clear the status. The CustomResourceDefinition's default then applies, which says that the
-            # Gateway is waiting for a controller.
+            # Clear the status. The API server then fills in the default from the Gateway's schema: conditions
+            # with the message "Waiting for controller".
             await self._write_status(obj, lambda before: {})
         if plan is None or not plan.fronts:
             await self._edge.front_services.remove(key.namespace, service_name(key.name))
@@ -175,8 +177,8 @@ class GatewayStatusReconciler:
         # Gateway needs none.
         service = await self._reconcile_service(plan) if plan.fronts else ""
         proxies = self._edge.proxies
-        # If the cluster has no pool of load-balancer addresses, clients may also reach a Gateway at the
-        # nodes' IP addresses. `node_fronts` are the fronts for that, which Gateways and Ingresses share.
+        # If the cluster has no addresses to assign to LoadBalancer Services, a Gateway can also be served on
+        # ports of the nodes' own IP addresses, such as 80 and 443. `plan.node_fronts` has those fronts.
         fronts = (*plan.fronts.values(), *plan.node_fronts.values())
         front_statuses = {front.name: proxies.front_status(front.name) for front in fronts}
         now_ns = self._objects.clock.wall_ns()
@@ -232,6 +234,7 @@ class GatewayStatusReconciler:
         cached = _status(obj)
         if status(cached) != cached:
             metadata = obj.metadata
+            # `unless_gone` ignores the error if the object has been deleted or recreated meanwhile.
             await unless_gone(
                 self._objects.mutate(
                     kind_of(obj),

@@ -70,7 +70,7 @@ class NodeView:
         self.pods_allowed = DEFAULT_PODS_ALLOWED
         # The sum of the requests of the node's pods.
         self.requested: Counter[str] = Counter()
-        # The same sums for scoring, where a pod without a request counts with a default amount.
+        # The requests as score plugins count them: a pod without a request counts with a default amount.
         self.scored_cpu_millis = 0
         self.scored_memory_bytes = 0
         self.pod_count = 0
@@ -125,7 +125,7 @@ class NodeView:
 
     @property
     def free_percent(self) -> int:
-        """The mean of the free percentages of cpu and of memory, from 0 to 100, by the sums for scoring."""
+        """The mean of the percentages of cpu and of memory that pods have not requested, from 0 to 100."""
         cpu = self.allocatable.get("cpu") or 1
         memory = self.allocatable.get("memory") or 1
         free_cpu = max(0, cpu - self.scored_cpu_millis)
@@ -141,7 +141,7 @@ class _Partition:
     classes: dict[Any, NodeSet]
     # What `class_of` has returned for each node, by the node's number.
     values: list[Any]
-    # The position in the log of node changes up to which the partition has caught up.
+    # The position in `NumberedNodes._changes` when the partition last read that log.
     position: int
     # The numbers of the nodes that still have to be classified. It is empty unless the work was paused.
     unclassified: list[int]
@@ -159,10 +159,10 @@ class NumberedNodes:
         # None stands for a number that is free.
         self.by_number: list[NodeView | None] = []
         self.all: NodeSet = 0
-        # Which nodes have each image: {image name: {size in bytes that the nodes report: NodeSet}}.
+        # Which nodes have each image: {image name: {size in bytes: the nodes that report this size}}.
         self.images: dict[str, NodesByValue] = {}
-        # Limits the computation for one pod. When it is used up, `work_budget.spend` raises DecisionPaused,
-        # and the scheduler queues the pod again. All caches of a ClusterView share this budget.
+        # Limits the CPU time spent on one attempt to schedule a pod. When the budget is used up, its `spend`
+        # raises DecisionPaused, and the scheduler queues the pod again.
         self.work_budget = WorkBudget()
         # Logs the numbers of the nodes that have changed. Changes of their pods do not count.
         self._changes = ChangeLog()
@@ -198,6 +198,7 @@ class NumberedNodes:
     def _toggle_images(self, node: NodeView, images: Iterable[tuple[str, int]]) -> None:
         """Adds the node to `self.images` for each (name, size), or removes it if it is there already."""
         for name, size in images:
+            # Flips the node's bit in the NodeSet under `size`, and deletes that key if the set becomes empty.
             toggle_nodes(self.images.setdefault(name, {}), size, node.bit)
             if not self.images[name]:
                 del self.images[name]
@@ -222,7 +223,8 @@ class NumberedNodes:
             self._partitions.move_to_end(key)
             if cached.position == position and not cached.unclassified:
                 return cached.classes
-        # This is also None if the log no longer reaches back that far. All nodes are then classified again.
+        # `changed_since` returns None if the log has dropped entries that the partition has not read yet.
+        # The partition is then rebuilt.
         changed = None if cached is None else self._changes.changed_since(cached.position)
         if cached is None or changed is None:
             cached = self._partitions[key] = _Partition({}, [], position, [])

@@ -1,11 +1,14 @@
 """Pod Security admission: checks a pod against the level that its namespace's labels choose.
 
-The admission plugins call `level_of` and `violations`. Version labels are ignored: the latest rules always
-apply. Two pod annotations that only Orchestra has need the level privileged:
+The admission plugins call `level_of` and `violations`. Labels such as
+`pod-security.kubernetes.io/enforce-version` are ignored: the latest rules always apply.
 
-- DEVICES_ANNOTATION passes host devices to a container.
-- NODE_FILES, if its value is "live". In Orchestra a container may have no image, and then normally sees the
-  node's file system through an overlay. With "live" it sees that file system directly, read-only.
+Orchestra adds two pod annotations that give access to the host, and so need the level privileged:
+
+- DEVICES_ANNOTATION (`orchestra.dev/devices`) passes host devices to containers.
+- NODE_FILES (`orchestra.dev/node-files`), if its value is "live". Unlike Kubernetes, Orchestra can run a
+  program that is installed on the node as a container without an image. With "live", the root file system of
+  such a container is the node's own `/`, mounted read-only.
 
 Source: Kubernetes, "Pod Security Standards".
 """
@@ -131,7 +134,7 @@ def _check_host_access(pod: core.Pod | core.PodTemplateSpec) -> Iterator[_CheckR
             yield _CheckResult("hostPort", f'container "{container.name}"', f"uses hostPort {ports}")
     with_host = (each.name for each in _all_containers(spec) if _has_handler_with_host(each))
     yield _CheckResult("probe or lifecycle host", _format_names("container", with_host), "must not set host")
-    # The key DEVICES_ANNOTATION applies to all containers. With the suffix ".NAME", it applies to one.
+    # The prefix also matches `orchestra.dev/devices.CONTAINER`, which gives devices to just one container.
     device_keys = (key for key, _ in annotations if key.startswith(DEVICES_ANNOTATION))
     yield _CheckResult("host devices", _format_names("annotation", device_keys))
     if pod.metadata.annotations.get(NODE_FILES) == "live":

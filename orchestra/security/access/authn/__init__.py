@@ -1,9 +1,10 @@
 """Authentication, and the credentials that it checks.
 
-`authenticator.py` finds the user behind a certificate or a token. `local_callers.py` recognizes root and the
-server's own Unix user, who need no credentials on the server's machine. `impersonation.py` finds the user
-that a call impersonates.
+`authenticator.py` finds the user behind a certificate or a token. `impersonation.py` finds the user that a
+call impersonates. `local_callers.py` recognizes callers on the API server's own machine that need no
+credentials: root, and the Unix user that the API server runs as.
 
-`credential_cache.py` caches the stored credentials. `credentials.py` issues and revokes them, and
+Unlike Kubernetes, Orchestra records the credentials of users and nodes in the cluster's key-value store.
+`credential_cache.py` caches these records. `credentials.py` issues and revokes credentials, and
 `browser_sessions.py` does so for logins to Orchestra's web dashboard.
 """

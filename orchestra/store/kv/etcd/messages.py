@@ -114,8 +114,7 @@ def event(message: kv.Event) -> Event:
     """An Event from etcd's message."""
     before = key_value(message.prev_kv) if message.HasField("prev_kv") else None
     if message.type == kv.Event.DELETE:
-        # A deleted key has only its mod revision. Its value is empty, and its create revision and version are
-        # 0.
+        # In a delete event, etcd sets only the key and the mod revision, which is that of the deletion.
         return Event(_DELETE, KeyValue(message.kv.key, b"", 0, message.kv.mod_revision, 0), before)
     return Event(_PUT, key_value(message.kv), before)
 

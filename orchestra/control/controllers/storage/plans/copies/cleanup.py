@@ -9,16 +9,17 @@ data for Events, such as "snapshot daily". There are three cases:
 
 - With only `remove`, the node deletes those folders.
 - With only `keep`, the node renames its outdated data, which becomes the snapshot or replica in `keep`.
-- With both, a move or a restore has failed, perhaps after saving the node's previous data as the snapshot in
-  `keep`. The node deletes the folders, and the snapshot is added to the record if it exists.
+- With both, the chore cleans up after a failed attempt to move the volume or to restore it from a snapshot.
+  The node deletes the folders in `remove`. The attempt may already have saved the node's previous data as the
+  snapshot in `keep`. If that snapshot exists, it is added to the record.
 
 On a node, `DATA_FOLDER` has the volume's data, and `COPY_FOLDER` has its replica or an incoming copy. Every
 deletion of a copy is planned here.
 
 The input is a `VolumeObserved`, which has the volume's current node, its pods, and its record (`copies()`).
-The output is a step for the controller. For a `RunJob`, it deletes the pods that the step lists, has agents
-run the step's commands, and passes the result to the step's function. That function returns a `Write`, which
-stores a new record and emits Events.
+The output is a step for the volume controller. For a `RunJob`, the controller deletes the step's `pods`, has
+the node agents run its `commands`, and passes the last result to `_record_done`. That returns a `Write`, a
+step that stores a new record and emits Events.
 """
 
 from functools import partial
@@ -78,7 +79,10 @@ def _job_for(observed: VolumeObserved, chore: Cleanup) -> RunJob:
     # never start. Such pods are deleted.
     stranded = [pod for pod in observed.pods if pod.spec.nodeName == chore.node and not is_deleting(pod)]
     return RunJob(
-        job_of(chore.node), commands, partial(_record_done, observed, chore), stranded if is_elsewhere else ()
+        job=job_of(chore.node),
+        commands=commands,
+        on_success=partial(_record_done, observed, chore),
+        pods=stranded if is_elsewhere else (),
     )
 
 
@@ -90,14 +94,15 @@ def _record_done(observed: VolumeObserved, chore: Cleanup, result: CopyResult) -
         if chore.keep and result.kept:
             copies.snapshots.append(chore.keep)
         deleted = VolumeEvent("Normal", "CopyDeleted", f"Deleted {chore.what} on node {chore.node}")
-        # After each move, a chore removes COPY_FOLDER from the volume's new node. It gets an Event only if
-        # there was something to remove (`result.removed`). Other chores get one regardless: a command can be
-        # retried, and then finds nothing to remove because its first run has deleted the data.
+        # After each move, a routine chore removes COPY_FOLDER from the volume's new node. It gets an Event
+        # only if that folder existed (`result.removed`). Other chores always get one, because
+        # `result.removed` is also false if the data was deleted by an earlier attempt whose reply was lost.
         is_routine = chore.node == observed.node and chore.remove == [COPY_FOLDER]
         return Write(copies, [] if is_routine and not result.removed else [deleted])
     if not result.kept and chore.keep.name.startswith(SET_ASIDE):
-        # After the cluster was restored from a backup, nodes other than the volume's may have its data too.
-        # Chores with this name prefix save such data as a precaution, so finding none needs no warning.
+        # SET_ASIDE is a prefix of snapshot names. A cluster backup may place a volume on another node than
+        # the one that has its data now. So after the cluster is restored, chores save the data on such nodes
+        # as snapshots with this prefix. That is only a precaution, so finding no data needs no warning.
         return Write(copies)
     if not result.kept:
         return Write(
