@@ -37,8 +37,8 @@ class AgentSettings:
     # Whether a node without `join` requests its certificate without a token. It does so only if all `masters`
     # are loopback addresses.
     joins_locally: bool = False
-    # The range from which the agent picks free ports for containers that share the node's network. It has to
-    # be outside the kernel's ephemeral range.
+    # Orchestra can assign a free port to a container that shares the node's network. It picks the port from
+    # this range, which has to be outside the kernel's ephemeral range.
     port_range: tuple[int, int] = PORT_RANGE_DEFAULT
     # Whether SIGTERM and SIGINT stop the pods too. Otherwise the pods keep running, and the next agent with
     # this data directory takes them over.
@@ -49,8 +49,8 @@ class AgentSettings:
     shutdown_seconds: float = 60.0
     # The part of `shutdown_seconds` that is reserved for critical pods, which stop last.
     shutdown_critical_seconds: float = 10.0
-    # How long containers outlive a killed agent; a negative value means without a limit. None means 15 s with
-    # `stop_pods_on_exit`, and otherwise no limit.
+    # If the agent is killed and no new agent starts within this time, the node's containers are killed too. A
+    # negative value means never. None means 15 s with `stop_pods_on_exit`, and otherwise never.
     linger_seconds: float | None = None
     # The working directory of containers that specify none. With "", each gets a private directory.
     working_directory: str = ""
@@ -61,7 +61,8 @@ class AgentSettings:
     backoff_reset_ms: int = 600_000
     # The folder of static pods. None means `manifests` in the data directory.
     manifest_dir: Path | None = None
-    # How long a booted node waits for a master before it starts the pods that it has stored on its disk.
+    # The agent saves its pods' specs on disk. After a reboot, it starts those pods if it reaches no master
+    # within this time.
     master_wait_seconds: float = 5.0
     # Log rotation for each container: five files of 10 MiB.
     log_bytes_max: int = 10 << 20
@@ -88,7 +89,8 @@ class AgentSettings:
     ignores_images: bool = False
     # The file that configures access to image registries.
     registries: Path = Path("/etc/orchestra/registries.yaml")
-    # Maps a port of Ingresses and Gateway routes to the port of the node that serves it, as in `{80: 8000}`.
+    # Overrides the ports at which this node serves Ingresses and Gateways: `{80: 8000}` serves the routes of
+    # port 80 at port 8000.
     proxy_ports: Mapping[int, int] = field(default_factory=dict)
     # The port at which load balancers check whether the node serves Services, or 0 for none.
     health_port: int = 0

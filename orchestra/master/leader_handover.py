@@ -2,9 +2,8 @@
 
 The leader is the elected master that runs the controllers. Each node's agent (its kubelet) keeps a connection
 to it, called a session. An agent that cannot reach the leader connects to another master, which relays its
-session. If that is true of every session, one of the relaying masters is the better leader. Only connected
-nodes count: if all nodes are switched off, there are no sessions, and the leader stays. `control_plane.py`
-runs this check at the leader.
+session. If every session is relayed, the leader hands over to one of the relaying masters. If there are no
+sessions at all, it remains the leader. `control_plane.py` runs this check at the leader.
 """
 
 import asyncio

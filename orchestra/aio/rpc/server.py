@@ -73,8 +73,8 @@ class RpcServer:
     tls: None for plain text only.
     guard: authenticates and authorizes every call. Its TLS settings replace `tls`.
     web: answers the HTTP requests that are not gRPC calls. The grpcio engine does not support it.
-    limit: returns a method wrapped in a check that refuses oversized requests before they are parsed. A call
-        passes this check first, then `guard`, and then reaches the handler.
+    limit: a decorator for each method, which refuses oversized requests before they are parsed. A call passes
+        this check first, then `guard`, and then reaches the handler.
     """
 
     def __init__(
@@ -115,8 +115,11 @@ class RpcServer:
 
         A method with one response is a coroutine. A method that streams responses is an async generator,
         which is closed before the call ends. Both may return `bytes` instead of a message, and both receive
-        their requests as `bytes` if they are decorated with `services.with_encoded_requests`. `around` is a
-        decorator for each method, whose code runs only after the guard has admitted the call.
+        their requests as `bytes` if they are decorated with `services.with_encoded_requests`.
+
+        `around` is a decorator for each method. A call passes `guard` first, then `around`, and then reaches
+        the handler.
+
         Raises: TypeError if the servicer lacks a method.
         """
         methods = []
@@ -141,7 +144,9 @@ class RpcServer:
         self._names.add(service.full_name)
 
     async def start(self, listen: str, further_hosts: Sequence[str] = ()) -> int:
-        """Starts to serve on HOST:PORT (port 0: a free one), and on `further_hosts`; returns the port.
+        """Starts to serve on `listen`, which is HOST:PORT, and returns the port. Port 0 picks a free one.
+
+        It also listens on the same port of each IPv4 address in `further_hosts`.
 
         Raises: ListenError, UsageError.
         """
@@ -160,21 +165,22 @@ class RpcServer:
     def open(self) -> None:
         """Starts to serve without listening.
 
-        Connections that were accepted elsewhere must then be passed to `engine`. Raises: UsageError.
+        This is for a process that gets accepted sockets from another process, and hands them to
+        `self.engine`. Raises: UsageError.
         """
         self._server = self._make_engine()
 
     @property
     def engine(self) -> EngineServer | None:
-        """The underlying server of the engine, or None while this server is not running."""
+        """The object that does the network I/O, or None while this server is not running."""
         return self._server
 
     def _make_engine(self) -> EngineServer:
         self._add_health_and_reflection()
         if self._guard is None:
             return self._make_server()
-        # `needs_origin` gives each call access to its connection, for example to the client certificate. A
-        # guard that is "open" admits all callers, and does not need that.
+        # With `needs_origin`, each call knows the connection on which it arrived, from which the guard reads
+        # the client certificate. `is_open` means that the guard admits all callers without authentication.
         server = self._make_server(tls=self._guard.tls, needs_origin=not self._guard.is_open)
         # The guard's TLS settings can change while the server runs.
         self._guard.on_renewal(server.renew_tls)
@@ -257,6 +263,7 @@ class _HandlerWrapper:
                         answer = await inner(request, context)
                 self._count(method, "OK")
                 if self._wall_ns is not None:
+                    # MASTER_TIME is the name of the trailer that has this server's time.
                     context.set_trailing_metadata(
                         (*context.trailing_metadata(), (MASTER_TIME, str(self._wall_ns())))
                     )
@@ -336,7 +343,7 @@ class _HandlerWrapper:
             if isinstance(error, cls):
                 return translated(error)
         if isinstance(error, CallError):
-            # A gRPC call has failed: this call's client has gone, or another server did not answer.
+            # Either the handler has made a gRPC call that failed, or its own caller has disconnected.
             return from_call_error(error)
         if isinstance(error, TimeoutError):
             return DeadlineExceeded(

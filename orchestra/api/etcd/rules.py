@@ -1,5 +1,7 @@
 """The rights that a caller needs for each method of etcd's API, in terms of Kubernetes' RBAC.
 
+Orchestra's store has an etcd-compatible API, through which users can also keep keys of their own.
+
 A right is a permission expressed as `Attributes`: verb, API group, resource, namespace and name. An
 `AccessRule` returns the rights for one request, and access control checks them before the handler runs.
 EVERYTHING is the right that only a cluster-admin has. Keys map to rights as follows:
@@ -12,8 +14,8 @@ EVERYTHING is the right that only a cluster-admin has. Keys map to rights as fol
   and need cluster-admin. So does a range that spans several kinds of objects, or that includes both objects
   and other keys.
 
-`requires_orchestra_right` names a right in the API group `orchestra.dev`. The rule `any_user` admits every
-authenticated caller, and `no_credentials` also admits those who are not authenticated.
+`requires_orchestra_right(verb, resource)` returns a rule that needs this right in the API group
+`orchestra.dev`. The rule `any_user` admits every authenticated caller, and `no_credentials` admits everyone.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -45,11 +47,12 @@ _RequestT = TypeVar("_RequestT", bound=Message)
 
 # The RBAC resource of all keys that are not reserved.
 KEYS_RESOURCE: Final = "keys"
+# b"/registry/"
 OBJECT_PREFIX: Final = REGISTRY.encode()
 # The prefixes of Kubernetes objects and of the control plane's own keys.
 _RESERVED_PREFIXES: Final = (OBJECT_PREFIX, store_layout.PREFIX)
-# A transaction needs cluster-admin if its operations and their rights add up to this many, which bounds the
-# work of checking it. One within etcd's limit of 128 operations in a branch normally has far fewer.
+# This bounds the work of checking a transaction. Each operation counts 1, and so does each right that is
+# needed. A transaction that reaches this count is not checked further, and needs cluster-admin.
 _TXN_RIGHTS_MAX: Final = 2048
 # The verb for a range of keys, by the verb for a single key.
 _RANGE_VERBS: Final = {"get": "list", "delete": "deletecollection"}
@@ -103,16 +106,19 @@ def _right_to_objects(verb: str, key: bytes, end: bytes) -> Attributes | None:
     namespace, slash, name = rest.partition("/") if kind.namespaced else ("", "/", rest)
     if slash and not end:
         return Attributes(verb, kind.group, plural, namespace, name)
-    if slash and _is_within(kind.key(namespace, "").encode(), end):
-        return Attributes(verb, kind.group, plural, namespace)
+    if slash:
+        namespace_prefix = kind.key(namespace, name="").encode()
+        if _is_within(namespace_prefix, end):
+            return Attributes(verb, kind.group, plural, namespace)
+    # `kind.prefix` is /registry/PLURAL/.
     return Attributes(verb, kind.group, plural) if _is_within(kind.prefix.encode(), end) else None
 
 
 def right_to_overwrite(verb: str, key: bytes, end: bytes = b"") -> Attributes:
     """Like `right_to`, but a key under /registry/ always needs cluster-admin.
 
-    This is for deletions of a range, and for the writes of transactions, locks and elections. Those would
-    change a Kubernetes object without validation and admission.
+    This is for range deletions, and for the writes of transactions, locks and elections. Unlike a put or a
+    delete of a single key, those would change a Kubernetes object without validation and admission.
     """
     return _admin_right(key) if key.startswith(_RESERVED_PREFIXES) else right_to(verb, key, end)
 
@@ -140,7 +146,7 @@ def _txn_rule(request: pb.TxnRequest) -> Sequence[Attributes]:
 def _txn_rights(request: pb.TxnRequest) -> Iterator[Attributes | None]:
     """Yields the rights for both branches and for the comparisons of a transaction.
 
-    It also yields None for each operation, so that the caller's limit counts operations that need no right.
+    It also yields one None for each operation, so that even an empty one counts toward _TXN_RIGHTS_MAX.
     """
     for op in chain(request.success, request.failure):
         yield None
@@ -205,7 +211,8 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
     },
     # Each watch of the stream is checked when it is created.
     "etcdserverpb.Watch": {"Watch": any_user},
-    # The handlers that revoke a lease or list its keys also check the rights to those keys.
+    # These are etcd's leases, not Lease objects. The handlers that revoke a lease or list its keys also check
+    # the rights to those keys.
     "etcdserverpb.Lease": {
         "LeaseGrant": requires_orchestra_right("create", "leases"),
         "LeaseRevoke": requires_orchestra_right("delete", "leases"),

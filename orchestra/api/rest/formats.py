@@ -2,11 +2,11 @@
 
 A response is JSON, YAML or Kubernetes' protobuf encoding. The handlers of the REST API call this module,
 which does no I/O. An object is always passed in as serialized protobuf (`encoded`), because the store has it
-in that form. `json_of` converts such bytes to compact JSON. `large_json` gives the same results as the module
-`json`, but in a worker thread it does not hold the GIL for the whole of a large document.
+in that form. `json_of` converts such bytes to compact JSON. `large_json` is a drop-in for the module `json`
+that lets other threads run while it works on a large document.
 
-A custom object is stored as protobuf too, in Orchestra's own message with the metadata and the other fields
-as JSON. Kubernetes clients do not know that message, so it is never sent to them.
+A custom object is stored as protobuf too, in a wrapper message with its ObjectMeta and a JSON text of its
+other fields. Kubernetes clients do not know that message, so they get custom objects only as JSON or YAML.
 
 Protobuf is written by hand here, so that objects need not be parsed. A Kubernetes protobuf body is
 PROTOBUF_MAGIC followed by a `runtime.Unknown` message, the envelope: its field 1 is the TypeMeta, and its
@@ -160,7 +160,7 @@ def typed_json(type_: BodyType, encoded: bytes) -> bytes:
 
 def _item_json(type_: BodyType, encoded: bytes) -> bytes:
     """Returns an object as compact JSON, without its kind and its apiVersion."""
-    # `metadata_type` uses ObjectMeta as the class of a PartialObjectMetadata, which has no other field.
+    # A BodyType whose class is ObjectMeta stands for PartialObjectMetadata: see `metadata_type` below.
     if type_.message is meta.ObjectMeta:
         return b'{"metadata":%b}' % json_of(meta.ObjectMeta, _read_metadata(encoded)[1])
     return json_of(type_.message, encoded)
@@ -190,10 +190,10 @@ def encode_list(
     metadata: meta.ListMeta,
     items: Callable[[], Iterable[bytes]],
 ) -> Iterator[bytes]:
-    """Yields the body for a list in small pieces, so that the caller can stream it and pause in between.
+    """Yields the body for a list in small pieces, so that the caller can stream it.
 
-    For protobuf, `items` is called twice, because the total size precedes the items. Empty pieces are yielded
-    during the first pass, only to allow a pause.
+    For protobuf, `items` is called twice: to compute the total size, which comes first, and then to encode.
+    The first pass yields b"" for each item, so that the caller can let the event loop run during a long list.
     """
     kind = type_.custom_list_kind or f"{type_.kind}List"
     if response_format.media_type == PROTOBUF:
@@ -267,9 +267,9 @@ def websocket_message(response_format: ResponseFormat, framed: bytes) -> bytes |
 
 
 def in_chunks(pieces: Iterable[bytes], bytes_max: int, count_max: int) -> Iterator[bytes]:
-    """Joins pieces into chunks, each until it has `bytes_max` bytes or `count_max` pieces.
+    """Joins pieces into chunks, of which the last may be empty.
 
-    The last chunk may be empty.
+    A chunk ends as soon as it has at least `bytes_max` bytes, or `count_max` pieces.
     """
     chunk: list[bytes] = []
     size = 0

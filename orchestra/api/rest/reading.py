@@ -2,9 +2,10 @@
 
 `routes.py` registers the handlers for every stored kind. Objects stay serialized as protobuf from the store
 to `rendering.py`, which converts them to the client's format. A revision is a resourceVersion as a number.
-`call.resource` is the resource in the API version that the URL names. Its `stored` is the kind in which the
-store keeps the objects, which may have another version. `call.target` has the namespace and the name from the
-URL. `renderer.conversion_target` is the API version to which the store converts custom objects, if necessary.
+
+`call.target` has the namespace and the name from the URL, and `call.resource` is the resource in the URL's
+API version. The store keeps the objects of all versions of a resource in one form, `call.resource.stored`.
+`renderer.conversion_target` tells the store to which version it has to convert custom objects, if any.
 """
 
 from typing import Any, Final
@@ -47,8 +48,8 @@ def selector_arguments(call: RestCall) -> dict[str, Any]:
         text = resource.stored_selector(text)
         check_selectable(resource, parse_field_selector(text))
     labels, fields = parse_selectors(resource.stored, call.query.text("labelSelector"), text)
-    # These parameters are Orchestra's own: they select by a part of the name, and by a range of
-    # NAMESPACE/NAME keys.
+    # These parameters are Orchestra's own. They select the objects whose name contains `nameContains`, and
+    # for which keyAfter < "NAMESPACE/NAME" <= keyUpTo.
     name_part = call.query.text("nameContains")
     after = call.query.text("keyAfter")
     up_to = call.query.text("keyUpTo")
@@ -76,8 +77,8 @@ class ReadHandlers:
         kind = call.resource.stored
         revision = parse_resource_version(call.query.text("resourceVersion"))
         if revision > self._objects.store.revision:
-            # This replica of the store has not reached that revision. The list is only made to wait for it,
-            # or to fail.
+            # This server's replica of the store has not reached that revision. `list_encoded` waits until it
+            # has, or raises DeadlineExceeded. The listed object is not needed.
             await self._objects.list_encoded(kind, target.namespace, limit=1, revision=revision)
         encoded = await self._objects.get_encoded(
             kind, target.namespace, target.name, renderer.conversion_target
@@ -109,8 +110,9 @@ class ReadHandlers:
             continue_=token,
             revision=revision,
             exact=exact,
-            # As in Kubernetes, continue tokens expire with age.
+            # As in Kubernetes, a continue token that is too old is rejected.
             expiring=True,
+            # The API version in which to return custom objects.
             form=renderer.conversion_target,
             **selector_arguments(call),
         )

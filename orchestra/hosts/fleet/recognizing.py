@@ -17,10 +17,11 @@ from orchestra.hosts.services.layout import AGENT, DATA_DIRS, MASTER
 def find_moved_hosts(saved_names: Sequence[str], installed_names: Sequence[str]) -> dict[int, int]:
     """Finds the hosts that are now reached at another SSH target. Returns {new index: old index}.
 
-    Both lists have an entry for each SSH target. `saved_names` are the node names in the saved list.
-    `installed_names` are the names found at the targets, or "" if there is none or the target does not
-    answer. For example, ["a", "b"] and ["", "a"] give {1: 0}: host "a" has moved from target 0 to target 1.
-    A host that is still found at its saved target has not moved, even if another target has its name too.
+    `saved_names[i]` is the node name that the saved list has for SSH target number i. `installed_names[i]` is
+    the node name found at that target now, or "" if Orchestra is not installed there or SSH fails.
+
+    For example, ["a", "b"] and ["", "a"] give {1: 0}: host "a" has moved from target 0 to target 1. A host
+    that is still found at its saved target has not moved, even if another target has its name too.
     """
     vacated = {
         name: index for index, name in enumerate(saved_names) if name and installed_names[index] != name
@@ -40,9 +41,10 @@ def with_ssh_target(host: InventoryHost, reached_as: InventoryHost) -> Inventory
 
 
 def with_installed_settings(host: InventoryHost, installed: Installation) -> InventoryHost:
-    """Completes a host, of which only the SSH target was given, with its installed settings.
+    """Returns `host` with the settings that were found in its configuration files (`installed`).
 
-    `installed` is what was found on the host. A host's `address` is the one at which other hosts reach it.
+    It is for a host of which the user gave only the SSH target. The fields `master` and `agent` hold the
+    settings of those roles, and `address` is the address at which other hosts reach this one.
     """
     settings = installed.settings
     address = str(settings.get(AGENT, {}).get("address", ""))
@@ -57,7 +59,7 @@ def with_installed_settings(host: InventoryHost, installed: Installation) -> Inv
 def _user_settings(role: str, settings: Settings) -> Settings:
     """Returns the settings that came from a user.
 
-    It leaves out MANAGED_FLAGS, which only `orchestra fleet` may set, and the role's default data directory.
+    It leaves out the flags that a user may not set (MANAGED_FLAGS), and the default data directory.
     """
     return {
         flag: value

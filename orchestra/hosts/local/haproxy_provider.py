@@ -9,7 +9,7 @@ that search, and raises NoHAProxy if neither the system nor the cache has one th
 import asyncio
 import contextlib
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sized
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from orchestra.client import Client
     from orchestra.hosts.debian.archive import DebianArchive
 
-# The most unpacked versions in the cache. `_install` also removes every old version that no process runs.
+# The cache holds at most this many versions of HAProxy, even if processes still run older ones.
 _CACHED_VERSIONS_MAX = 16
 
 
@@ -47,7 +47,8 @@ class HAProxyProvider:
     def is_busy(self) -> bool:
         """Whether it is looking for HAProxy or downloading it.
 
-        While this is true, `orchestra up` must not exec the small program in which it idles to save memory.
+        To save memory, an idle `orchestra up` replaces itself (exec) with the small program `waiter.py`. That
+        would abort the download, so `up` does not do it while this is true.
         """
         is_providing = self._providing is not None and not self._providing.done()
         return is_providing or (self._is_running and not self.awaits_route)
@@ -63,12 +64,15 @@ class HAProxyProvider:
         if await self._lacks_system_haproxy():
             self.awaits_route = True
             proxy_selector = ",".join(f"{key}={value}" for key, value in PROXY_LABELS.items())
-            # Once there is a route, a node starts its proxy as a static pod, or reports in an Event that it
-            # cannot. Wait for the first such pod or Event. The condition `bool` holds as soon as any object
-            # matches, and None means no timeout.
+            # This does not watch the routes themselves. When a node gets its first route, it creates a static
+            # pod to run HAProxy, or reports in an Event that it cannot. Wait for either.
             await first_of(
-                watch_objects_until(client, EVENT, "", bool, None, fields="reason=ProxyFailed"),
-                watch_objects_until(client, POD, "kube-system", bool, None, labels=proxy_selector),
+                watch_objects_until(
+                    client, EVENT, namespace="", enough=_has_any, seconds=None, fields="reason=ProxyFailed"
+                ),
+                watch_objects_until(
+                    client, POD, namespace="kube-system", enough=_has_any, seconds=None, labels=proxy_selector
+                ),
             )
             self.awaits_route = False
             if await self.provide() and await self._lacks_system_haproxy():
@@ -127,7 +131,9 @@ class HAProxyProvider:
                 if not (folder / packed.name).is_dir():
                     scratch_folder = workspace.new_path()
                     await in_thread(unpack, packed, scratch_folder)
-                    workspace.add_to_cache(scratch_folder, folder / packed.name, _CACHED_VERSIONS_MAX)
+                    workspace.add_to_cache(
+                        scratch_folder, cached=folder / packed.name, count_max=_CACHED_VERSIONS_MAX
+                    )
                     folder.chmod(0o755)
                 link = workspace.new_path()
                 link.symlink_to(packed.name)
@@ -139,6 +145,10 @@ class HAProxyProvider:
                         old.rename(workspace.new_path())
         except OSError as error:
             raise OrchestraError(f"cannot write to {folder}: {error.strerror or error}") from error
+
+
+def _has_any(objects: Sized) -> bool:
+    return len(objects) > 0
 
 
 def _is_in_use(name: str) -> bool:

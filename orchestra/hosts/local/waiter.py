@@ -1,4 +1,4 @@
-"""The small program that `orchestra up` replaces itself with (exec) while its local cluster needs nothing.
+"""The small program that `orchestra up` replaces itself with (exec) while it has nothing to do but wait.
 
 `orchestra up` runs a whole cluster on this machine, as child processes. The exec frees the memory of `up`;
 `hibernation.py` saves the state of `up` and makes that call. This program runs with `python -I -S`, and
@@ -9,8 +9,10 @@ program again. Its arguments are:
 
 TITLE only identifies the process in `ps`. There is work when SIGINT or SIGTERM arrives, when one of the child
 processes with these PIDs has exited, or when one of the FILEs exists. The caller has blocked both signals,
-and they stay blocked. The FILEs appear when the cluster gets its first Ingress or Gateway route, for which
-`up` has to download HAProxy.
+and they stay blocked.
+
+Each FILE is where one node saves the routing rules of Ingresses and Gateways, so it exists only while the
+cluster has such rules. `up` then has to download HAProxy, which serves them.
 """
 
 import os

@@ -1,7 +1,8 @@
-"""The health check for TLS certificates that Ingresses and Gateways request from Orchestra.
+"""The health check for the TLS certificates of Ingresses and Gateways.
 
-It turns a certificate's status, which the control plane writes into an annotation of the object, into a
-`Finding` (a fault with its remedy). The package `control.insight.route_checks` calls it.
+Orchestra can issue these itself, as cert-manager does, and writes their status into an annotation of the
+Ingress or Gateway. This module turns that status into a `Finding`: a fault with its remedy, which is "fatal"
+if it keeps the whole cluster from working. The package `control.insight.route_checks` calls it.
 """
 
 from orchestra.objects.findings.finding import Finding

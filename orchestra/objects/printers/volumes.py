@@ -29,8 +29,10 @@ def describe_volumes(out: Description, volumes: Sequence[core.Volume], level: in
         out.line("Volumes:\t<none>", level)
         return
     out.line("Volumes:", level)
+    # Within a pod template, kubectl indents the names of volumes by one more space.
+    extra_indent = " " if level else ""
     for volume in volumes:
-        out.line((" " if level else "") + f"{volume.name}:", 1)
+        out.line(f"{extra_indent}{volume.name}:", 1)
         source_type = next((field.name for field, _ in volume.volumeSource.ListFields()), "")
         if not source_type:
             out.line("<unknown>", 1)

@@ -84,7 +84,7 @@ _FORBIDDEN_UPDATE_MESSAGE = (
     "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', "
     "'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden"
 )
-# A pod's revision label holds the set's name plus up to 11 characters, and a label value has at most 63.
+# A pod's label controller-revision-hash is the set's name plus up to 11 characters, and may have at most 63.
 _NAME_LENGTH_MAX = 52
 
 
@@ -136,8 +136,8 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
     def validate_update(self, errors: FieldErrors, new: apps.StatefulSet, old: apps.StatefulSet) -> None:
         from orchestra.objects.codec import to_json
 
-        # Kubernetes reports these errors at the path "spec". `with_kubernetes_path` gives REST clients that
-        # path instead of our more exact one.
+        # Kubernetes reports these errors at the field path "spec". `with_kubernetes_path` records both paths:
+        # REST clients get "spec", and Orchestra's command line gets the path of the changed field.
         for field in ("selector", "serviceName", "podManagementPolicy"):
             if getattr(new.spec, field) != getattr(old.spec, field):
                 errors.with_kubernetes_path(f"spec.{field}", "spec").forbidden(
@@ -165,13 +165,13 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
             message = f"no pod can be created for a name of more than {_NAME_LENGTH_MAX} characters"
             yield Violation("metadata.name", message)
         yield from super().warnings(obj)
-        yield from self._claim_and_history_warnings(obj, "resources")
+        yield from self._claim_and_history_warnings(obj, resources_path="resources")
 
     def update_warnings(self, new: apps.StatefulSet, old: apps.StatefulSet) -> Iterator[Violation]:
         if new.spec != old.spec:
             yield from super().warnings(new)
-        # In an update, Kubernetes' warning about fractional bytes has a different path, with a capital S.
-        yield from self._claim_and_history_warnings(new, "Spec.resources")
+        # The capital S is no typo: Kubernetes spells the field path this way in its warnings for an update.
+        yield from self._claim_and_history_warnings(new, resources_path="Spec.resources")
 
     def _claim_and_history_warnings(self, obj: apps.StatefulSet, resources_path: str) -> Iterator[Violation]:
         from orchestra.objects.validation.pod.warnings import fractional_byte_warnings
@@ -216,6 +216,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
             out.field("Partition", update.rollingUpdate.partition, 1)
         if update.rollingUpdate.HasField("maxUnavailable"):
             out.field("MaxUnavailable", intstr.value_of(update.rollingUpdate.maxUnavailable), 1)
+        # Writes the line "Pods Status", which counts the set's pods by phase.
         describe_pods(out, obj.metadata.uid, related)
         describe_template(out, spec.template)
         _describe_claims(out, spec.volumeClaimTemplates)

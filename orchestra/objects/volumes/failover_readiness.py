@@ -1,8 +1,9 @@
 """Reports whether the replica of a replicated volume is up to date, and why the volume cannot fail over.
 
-The replica is a periodic copy of a PersistentVolume on another node. When the volume's pods have stopped, one
-*last copy* makes the replica complete. Node drains, reboots and shutdowns use this module to wait for that
-copy. To fail over is to continue with the replica when the volume's node is lost.
+Unlike Kubernetes, Orchestra can replicate a PersistentVolume: it periodically copies the data to a replica on
+another node. To fail over is to continue with the replica when the volume's node is lost. When the volume's
+pods have stopped, one *last copy* makes the replica complete. Node drains, reboots and shutdowns use this
+module to wait for that copy.
 
 The control plane writes two annotations on the volume, REPLICA_STATE and NO_FAILOVER. A third annotation has
 a JSON record of the volume's copies, which `read_copies` parses. The first two are not fields of that record,
@@ -22,7 +23,8 @@ from orchestra.pb import core, storage
 REPLICA_STATE: Final = "orchestra.dev/replica"
 # Pods are running, so a crash of the node would lose their writes since the most recent copy.
 AGEING: Final = "ageing"
-# The pods or their node have stopped cleanly, and the last copy is still due. The volume does not fail over.
+# The pods or their node have stopped cleanly, but the last copy is not made yet. No failover happens in this
+# state.
 OWED: Final = "owed"
 # The replica is complete: no pod has run since the most recent copy began.
 WHOLE: Final = "whole"
@@ -33,7 +35,7 @@ NO_FAILOVER: Final = "orchestra.dev/no-failover"
 def lacks_last_copy(volume: storage.PersistentVolume) -> bool:
     """Whether a replicated volume may have data that is missing from its replica."""
     state = volume.metadata.annotations.get(REPLICA_STATE, WHOLE)
-    # A volume is marked for erasure after a user has deleted it or its claim, so its data no longer matters.
+    # Once a user has deleted a volume or its claim, the data may be marked for erasure, and needs no copy.
     return state != WHOLE and not volumes.is_marked_for_erasure(volume)
 
 
@@ -43,10 +45,12 @@ def why_no_last_copy(volume: storage.PersistentVolume) -> str:
         copies = read_copies(volume)
     except BadRequest as error:
         return error.message
-    # `problem` is why the last update of the replica failed. `why_held` returns why pods are barred from the
-    # volume, or "". A running task, such as a move or a restore, bars them only temporarily, so the copy can
-    # still be expected then.
-    return copies.problem or ("" if copies.task else volumes.why_held(volume))
+    # `copies.problem` is the error of the last update of the replica, or "".
+    if copies.problem:
+        return copies.problem
+    # A volume is "on hold" while no pod may start with it. A running task, such as a move to another node,
+    # holds it only temporarily. Any other hold is a reason not to wait.
+    return "" if copies.task else volumes.why_held(volume)
 
 
 def claim_of(volume: storage.PersistentVolume) -> tuple[str, str]:

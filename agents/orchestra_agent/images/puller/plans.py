@@ -51,7 +51,8 @@ class ImageLayer(NamedTuple):
     def download_name(self) -> str:
         """The file name of the layer's unfinished download.
 
-        It depends on both digests and the size, so an image that lies about one of them gets another file.
+        It is a hash of both digests and the size. So a malicious image that declares another image's digest,
+        with a wrong size or diff id, cannot write into that image's download.
         """
         return hex_of(digest_of(f"{self.diff_id} {self.blob.digest} {self.blob.size}".encode()))
 
@@ -67,12 +68,12 @@ class PullPlan(NamedTuple):
 
     @property
     def key(self) -> str:
-        """The name of the image's own folder in the node's image store, which holds its metadata."""
+        """The name of the folder on the node that holds this image's metadata, but not its layers."""
         return hex_of(digest_of(self.id.encode()))
 
     @property
     def parts(self) -> list[str]:
-        """The base names of all files and folders that the image may have in the image store."""
+        """The names, without directories, of all files and folders that a pull of this image may create."""
         names = ((each.key, each.download_name, hex_of(each.blob.digest)) for each in self.layers)
         return [self.key, *(name for each in names for name in each)]
 
@@ -120,7 +121,8 @@ def make_pull_plan(image_id: str, manifest: Manifest, config: bytes, platform: P
     """Checks an image's config against its manifest, and returns the plan for it. Raises: FormatError."""
     valid_utf8 = config.decode(errors="replace").encode()
     # The config has the same size limit as a manifest.
-    document = _normalize_keys(load_object(valid_utf8, "the image's config", MANIFEST_BYTES_MAX))
+    parsed = load_object(valid_utf8, what="the image's config", bytes_max=MANIFEST_BYTES_MAX)
+    document = _normalize_keys(parsed)
     # Only the operating system is checked: many images name a wrong architecture, and a node may emulate
     # others.
     if member(document, "os", str).lower() not in ("", platform.os):
@@ -132,8 +134,8 @@ def make_pull_plan(image_id: str, manifest: Manifest, config: bytes, platform: P
         others = {each.media_type for each in manifest.layers} - {each.media_type for each in blobs}
         hint = f": {min(others)!r:.100} is no type of a layer" if others else ""
         raise FormatError(f"the image has {len(blobs)} layers, but {len(diff_ids)} diff ids{hint}")
-    # overlayfs rejects the same directory twice. Keep only a layer's highest occurrence, which hides the
-    # others.
+    # An image may repeat a layer, but overlayfs rejects the same directory twice. Keep only the last
+    # occurrence, whose files cover those of the earlier ones: the layers A, B, A become B, A.
     layers = map(ImageLayer, blobs, diff_ids)
     distinct = tuple(each for at, each in enumerate(layers) if each.diff_id not in diff_ids[at + 1 :])
     section = _normalize_keys(member(document, "config", dict))

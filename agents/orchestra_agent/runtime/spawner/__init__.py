@@ -1,8 +1,9 @@
 """The spawner: one small process on each node that is the parent of every container, like containerd's shim.
 
 It forks containers, sets up their namespaces and mounts, writes their output to log files, reaps them and
-kills whole process trees. It outlives the agent (Orchestra's kubelet), and keeps each container's exit status
-until an agent has recorded it. It knows nothing of restart policies, probes or the control plane.
+kills whole process trees. It outlives the node agent (Orchestra's kubelet), so it remembers the exit code of
+each container until an agent has recorded it. It knows nothing of restart policies, probes or the control
+plane.
 
 It is a separate process because the agent has threads, and a process with threads must not run Python after
 fork. The spawner has one thread and imports only the standard library; it runs with `-I -S`, so any other
@@ -17,17 +18,17 @@ import fails at once. Start reading at `protocol`, then `server.daemon`, `contai
 #     filesystem      root file systems and volume mounts
 #     isolation       namespaces, users, capabilities and seccomp
 #     control_groups  cgroups: limits, usage and device access
-#     linux           system calls and /proc, also for the rest of the agent
+#     linux           system calls and /proc; the agent imports this package too
 #
 # Upgrades. An agent of another version replaces the spawner's code without ending containers: see
-# `server.reexec` and `state`. After a new release is installed, an old agent or spawner may still be running,
-# and then loads the following functions from the new release's files. They must never move or change their
-# signatures:
+# `server.reexec` and `state`. Installing a release overwrites the source files while the old agent and
+# spawner still run. Those processes import the following functions only when they need them, and so get them
+# from the new files. These functions must therefore never move or change their signatures:
 #
-#     main.main                      runs when an older agent starts a spawner
-#     own_program.protect_at_start   runs then too, and mounts the Python binary read-only (CVE-2019-5736)
-#     guard.sweep                    kills the containers when an older spawner has died
-#     seccomp_profiles.compiled      compiles a profile; an older spawner imports it at its first use
+#     main.main                      the entry point of a spawner that the old agent starts
+#     own_program.protect_at_start   keeps containers from overwriting that spawner's Python executable
+#     guard.sweep                    kills the containers when the old spawner has died
+#     seccomp_profiles.compiled      compiles a seccomp profile to BPF for the old spawner
 #
 # Size. The kernel copies the spawner's page tables at each fork, so its size slows each container's start.
 # That is why it imports neither `typing` nor `dataclasses`. Docstrings stay in its memory and comments do

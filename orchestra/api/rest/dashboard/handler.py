@@ -21,8 +21,8 @@ from orchestra.security.access.filters.guard import WebContext
 from orchestra.store.kv.contract import StoreUnavailable
 
 PREFIX: Final = "/dashboard"
-# The first path segments that belong to the REST API. /insight is Orchestra's own API for the dashboard: a
-# cluster overview, recent history, and explanations of why an object does not work.
+# The first path segments that belong to the REST API. /insight is an API that Kubernetes lacks: it gives the
+# dashboard a cluster overview, recent history, and explanations of why an object does not work.
 _API_ROOTS: Final = frozenset(("api", "apis", "insight", "version"))
 # The time limit for beginning or ending a session.
 _SESSION_TIMEOUT_SECONDS: Final = 5.0
@@ -66,15 +66,16 @@ class Dashboard:
             raise NotSupported("a session is begun with POST and ended with DELETE")
         # The connection on which the request has arrived. `is_local` tests whether its peer is this machine.
         origin = request.origin
-        # The request's bearer token.
+        # `WebContext.token` extracts the bearer token from the Authorization header.
         credential = WebContext(request).token
-        # `is_secure` means that the cluster requires authentication.
-        if self._gate.keys.is_secure and not (origin.has_tls or (origin.socket and is_local(origin.socket))):
+        cluster_requires_authentication = self._gate.keys.is_secure
+        if cluster_requires_authentication and not (
+            origin.has_tls or (origin.socket and is_local(origin.socket))
+        ):
             raise BadRequest(
                 "a browser on another machine signs in over TLS only: run `orchestra dashboard` there"
             )
-        # `credential_cache` reads and writes the credentials of users and nodes in the cluster's store.
-        # A session is stored there as a credential too, so that every master accepts it.
+        # Sessions are written through `credential_cache` to the cluster's store, so all masters accept them.
         sessions = BrowserSessions(self._gate.credential_cache)
         try:
             async with asyncio.timeout(_SESSION_TIMEOUT_SECONDS):

@@ -6,8 +6,7 @@
 `CertificateIssuer` reconciles the requested Secrets, and `CertificateStatusReconciler` reports the status of
 each certificate on the objects that request it.
 
-A `Supervisor` runs named tasks until its block ends, and restarts a task that crashes, after a back-off. Its
-`wait_for_failure` watches only tasks started with `restart=False`. None here is, so it waits until cancelled.
+A `Supervisor` runs named tasks until its block ends, and restarts a task that crashes, after a back-off.
 """
 
 import asyncio
@@ -46,9 +45,10 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
 
     edge: the state that the controllers of HTTP routing share. It includes the route table (`edge.table`),
         from which the nodes' HTTP proxies get the routes of all Ingresses and Gateways.
-    caught_up: tells `edge/loader.py` that it need not wait for this module to fill the route table.
+    caught_up: to be called once the route table has the routes that this module adds for existing objects.
+        Until then, `edge/loader.py` does not declare the table complete.
     """
-    # This module adds only temporary routes, for ACME challenges. The proxies can start serving without them.
+    # This module adds only temporary routes, for ACME challenges, so there is nothing to wait for.
     caught_up()
     kinds = edge.context.objects.kinds
     redefined = asyncio.Event()
@@ -78,7 +78,7 @@ async def _run_controllers(edge: Edge) -> None:
         status = CertificateStatusReconciler(context, requesters, issuer.statuses)
         # These callbacks let the index queue a Secret for the issuer, or an Ingress or Gateway for `status`.
         requesters.secret_changed = issuer.enqueue
-        # A user requests a retry by changing an annotation of the Ingress or Gateway.
+        # A user ends the back-off after a failed issuance by changing an annotation of the requesting object.
         requesters.retry_requested = issuer.retry
         requesters.object_changed = status.queue.add
         issuer.status_changed = status.status_changed
@@ -87,13 +87,14 @@ async def _run_controllers(edge: Edge) -> None:
             stack.callback(status.queue.close)
             await _RequesterWatcher(edge, requesters).follow(tasks, stack)
             stack.callback(edge.secrets.informer.subscribe(issuer.secret_changed))
-            # Only one namespace gets certificates for a host name: the first to use it in an Ingress, a
-            # Gateway, an HTTPRoute or a GRPCRoute. `requesters` reads the routes' host names from
-            # `edge.table`, so wait until that table has all existing routes.
+            # A host name belongs to the first namespace that uses it, and no other namespace gets a
+            # certificate for it. A use in an HTTPRoute or a GRPCRoute counts too, and `requesters` finds
+            # those in the route table. So the issuer must not start until that table is complete.
             await edge.wait_initial_sync()
             await issuer.start()
             tasks.start("issuer", Controller("tls-certificate", issuer, _WORKERS).run)
             tasks.start("status", Controller("tls-certificate", status, _WORKERS).run)
+            # The tasks are restarted instead of failing, so this waits until it is cancelled.
             await tasks.wait_for_failure()
 
 

@@ -13,7 +13,8 @@ from struct import Struct
 from typing import Final, NamedTuple
 
 KEPT_SECONDS: Final = 24 * 3600
-# Samples keep their full resolution for FINE_SECONDS, but a series has at most about FINE_MAX such samples.
+# Samples are downsampled when they are FINE_SECONDS old. If a series has more than FINE_MAX samples that are
+# not downsampled yet, the oldest of those are downsampled early.
 FINE_SECONDS: Final = 3600
 FINE_MAX: Final = 240
 STEP_SECONDS: Final = 300
@@ -25,7 +26,7 @@ _ENDED_SECONDS: Final = 2 * STEP_SECONDS
 
 # The time, the four measurements as half-precision floats, and the restarts. Each measurement is divided by
 # its entry in _UNITS, so that it fits: the maximum is 65,504 cores, 4 PiB of memory and 64 GiB/s of traffic.
-# Rounding changes a value by less than 0.1 %, unless it is tiny (below 4 MiB of memory or 64 bytes/s).
+# Such a float has about three significant digits.
 _PACKED: Final = Struct("<I4eH")
 _UNITS: Final = (1, 1 << 36, 1 << 20, 1 << 20)
 _HALF_MAX: Final = 65504.0
@@ -144,10 +145,11 @@ class UsageSeries:
             self._merged -= expired
 
     def first_after(self, time: int) -> int:
-        """Returns a time from which on the samples contain only measurements made after `time`.
+        """Returns a start time for `between` that excludes everything measured at or before `time`.
 
-        That is normally `time + 1`. But a downsampled sample mixes the measurements of its whole step. So if
-        the first sample after `time` is downsampled, the result is the start of the step after `time`.
+        That is normally `time + 1`. But a downsampled sample mixes five minutes of measurements, and some may
+        be too early. So if the next sample is downsampled, `time` is rounded up to the next five minutes: for
+        12:02, the result is 12:05.
         """
         is_merged = self._first_from(time + 1) < self._merged
         return (time // STEP_SECONDS + 1) * STEP_SECONDS if is_merged else time + 1
@@ -160,7 +162,8 @@ class UsageSeries:
 class SeriesStore:
     """All series, in one table for pods and one for the other subjects.
 
-    In a full table, a new series replaces the one that ended first. If none has ended, it is not kept.
+    When a table is full, a new series replaces the one that has had no sample for longest, provided that this
+    is over _ENDED_SECONDS. Otherwise the new series is dropped.
     """
 
     def __init__(self) -> None:

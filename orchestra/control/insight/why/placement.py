@@ -49,7 +49,7 @@ class _StoreReader:
     client. This class stands in for both, so it is its own `client`.
     """
 
-    # On the command line, these are the user's --context and --server, which suggested commands repeat.
+    # The flags, such as --context, to add to the commands that the advice suggests. A server knows of none.
     cluster_flags: ClassVar[list[str]] = []
 
     def __init__(self, objects: ObjectStore, usage: UsageSource, permissions: CallerPermissions) -> None:
@@ -101,8 +101,8 @@ async def advise(
     """
     reader = ClusterReader(_StoreReader(objects, usage, permissions), limit=LISTED_MAX)
     try:
-        # `files` is only for objects that the command line has read from YAML files. `may_write` would allow
-        # dry-run creates.
+        # `files` would name the YAML file of a pod that is not in the cluster yet. `may_write` would allow
+        # dry-run creates. `compute` runs the CPU-intensive steps in a thread, one at a time per `queue_name`.
         (result,) = await explain_scheduling(
             reader, [pod], files={}, may_write=False, compute=partial(compute_in_thread, queue_name="insight")
         )
@@ -114,8 +114,8 @@ async def advise(
         return None
     step = pb.Step(text=f"No node takes it: {describe_obstacle(result.answer)}.")
     for advice in result.answer.advice:
-        # `namespace` is the user's default namespace, which is unknown here. With "", the suggested commands
-        # always name the pod's namespace with -n.
+        # A suggested command omits `-n NAMESPACE` if that equals `namespace`. Pass "", so that every command
+        # has -n and works whatever the user's default namespace is.
         text, commands = describe_advice(result.answer, advice, namespace="")
         step.advice.add(text=as_sentence(text), commands=commands)
     return step

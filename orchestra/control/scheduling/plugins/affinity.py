@@ -27,22 +27,24 @@ class NodeAffinity:
 
     def score(self, candidates: Candidates) -> NodesByValue:
         """Sums the weights of the preferred terms that a node matches, as a percentage of the best sum."""
-        # `view` is the scheduler's model of the cluster, and `nodes` is the set that has passed the filters.
-        # Free capacity is not among those filters, so some of these nodes may lack room for the pod.
+        # `view` is the scheduler's model of the cluster. `nodes` are those that have passed the filter
+        # plugins. Unlike in Kubernetes, they may still lack the free CPU or memory for the pod.
         view, shape, nodes, _ = candidates
         if shape.affinity is None:
             return {}
         preferred = shape.affinity.preferredDuringSchedulingIgnoredDuringExecution
         if not preferred:
             return {}
-        # `partition` groups all nodes by the lambda's result: {sum of weights: set of nodes}. It caches that
-        # under its first argument, in which `affinity_bytes` is the pod's serialized node affinity.
+        # `affinity_bytes` is the serialized node affinity, so pods with equal affinities share the result.
+        cache_key = ("preferred", shape.affinity_bytes)
+        # Groups all nodes by the lambda's result: {sum of weights: set of nodes}.
         weights = view.node_index.partition(
-            ("preferred", shape.affinity_bytes),
+            cache_key,
             lambda node: sum(each.weight for each in preferred if term_matches(each.preference, node)),
         )
         # `value_range` returns the lowest and the highest sum among the nodes that have room for the pod.
         _, highest = candidates.value_range({weight: group & nodes for weight, group in weights.items()})
         if not highest:
             return {}
+        # Returns {points: set of nodes}.
         return map_values(weights, lambda weight_sum: MAX_SCORE * weight_sum // highest)

@@ -1,22 +1,25 @@
 """Compiles the ingress proxy's desired routes into a plan: all parts of a HAProxy configuration.
 
 The plan does not depend on what HAProxy runs now; `state.py` compares the two. `proxy.py` calls this module,
-which does no I/O. In the routes (`routes_v1.proto`), a "front" is a listening port, and becomes one HAProxy
-frontend. A "listener" has a front and the addresses at which this node opens that port. A "host" is a host
-name on a front, with its routing rules; `hosts.py` compiles it.
+which does no I/O. The routes (`routes_v1.proto`) use three terms:
+
+- A "front" is a port of Ingresses or Gateways, such as 443 with TLS. It becomes one HAProxy frontend.
+- A "listener" is a front together with the addresses at which this node listens for it.
+- A "host" is a host name on a front, with its routing rules. `hosts.py` compiles it.
 
 HAProxy routes by look-ups in one map file, routes.map, whose entries lead from a host name and a path to a
 backend. A plan refers to a backend by its "key", a hash of its settings. `state.py` later gives each backend
 its name in HAProxy, and puts the names in place of the keys. A backend's `rules` are configuration lines.
 
-A frontend looks up a request's host name several times: as an exact name, and then as ever shorter wildcards
-(a.b.com, *.b.com, *.com). The "level" is a number that orders these look-ups. A `Step` is the tuple (frontend
-name, level, configuration lines that the frontend runs at that level). A "snippet" is a piece of
+A frontend looks up a request's host name several times, until one look-up matches: a.b.com, then *.b.com,
+then *.com. Each look-up has a number, its "level", and they run in ascending order. A `Step` is a piece of a
+frontend's configuration: (frontend name, level, lines to run at that level). A "snippet" is a piece of
 configuration that contains users' text, and that HAProxy may therefore reject.
 
-For a Service that is scaled to zero, HAProxy sends requests to a socket of the agent (the node daemon). The
-agent holds them until the Service has a pod, and then passes them back to HAProxy. There a second backend of
-the Service, its "release backend", sends them to the pod (see `request_holder.py`).
+Orchestra can scale an idle Service's pods to zero. HAProxy then sends the Service's requests to a backup
+server, which is a Unix socket of the node agent. The agent holds them until the Service has a pod, and then
+"releases" them: it passes them back to HAProxy. For those requests the Service has a second backend, its
+"release backend", which has the pods as servers but not the agent's socket (see `request_holder.py`).
 """
 
 import hashlib
@@ -58,8 +61,8 @@ _PROTOCOLS: Final[Mapping[int, str]] = {
 _DNS_NAME: Final = re.compile(r"[-\w.]{1,254}", re.ASCII)
 # An ExternalName Service must not expose the addresses that only the node itself can reach.
 _NODE_LOCAL_RANGES: Final = "0.0.0.0/8 127.0.0.0/8 169.254.0.0/16"
-# When the agent passes a held request back, it sends the key of the release backend. HAProxy finds that
-# backend's name by looking up this prefix plus the key in routes.map.
+# The prefix of the entries in routes.map that lead to release backends: "/rKEY" maps to the backend with that
+# key. The agent sends KEY along with each request that it releases.
 RELEASED_MARK: Final = "/r"
 
 
@@ -72,7 +75,7 @@ class Frontend(NamedTuple):
     addresses: str
     # The file of the default certificate, or "".
     default: str
-    # The substitute port of a node that cannot listen on `port`, such as 8443 for 443, or 0 if it can.
+    # The port at which this node really listens if that is not `port`, such as 8443 for 443. Otherwise 0.
     moved: int = 0
 
 
@@ -146,10 +149,11 @@ class ProxyPlanner:
     ) -> dict[str, BackendSpec]:
         earlier, self._hosts = self._hosts, {}
         backends: dict[str, BackendSpec] = {}
-        # A host's key is (front name, host name, whether a wildcard matches one label). `isolate_hosts` keeps
-        # a host's unmatched requests from falling through to another namespace's wildcard host.
+        # `isolate_hosts` stops a request for a.b.com that matches none of that host's rules from being routed
+        # by *.b.com, if the wildcard belongs to an untrusted namespace.
         for key, host in tenancy.isolate_hosts(desired.hosts).items():
-            if (listener := desired.listeners.get(key[0])) is None:
+            front_name = key[0]
+            if (listener := desired.listeners.get(front_name)) is None:
                 continue
             cached = earlier.get(key)
             if (
@@ -173,21 +177,20 @@ class ProxyPlanner:
     ) -> None:
         earlier, self._pools = self._pools, {}
         backends = dict(backends)
-        # Maps the key of each backend that can scale to zero to the key of its release backend. The agent's
-        # socket is named after the latter.
-        holders = {}
+        # For each backend whose Service can scale to zero: its key, and the key of its release backend.
+        release_keys = {}
         if desired.scale_to_zero_ports:
             for key, backend in list(backends.items()):
                 if backend.service is not None and backend.service in desired.scale_to_zero_ports:
-                    for_released = released_backend(backend.service, backend.protocol)
-                    holder = holders[key] = for_released.key
-                    backends[holder] = for_released
+                    release_backend = released_backend(backend.service, backend.protocol)
+                    release_key = release_keys[key] = release_backend.key
+                    backends[release_key] = release_backend
                     plan.scale_to_zero_ports[key] = backend.service
-                    plan.entries[RELEASED_MARK + holder] = holder
+                    plan.entries[RELEASED_MARK + release_key] = release_key
         for key, backend in backends.items():
             endpoints = desired.endpoints.get(backend.service, frozenset()) if backend.service else None
             cached = earlier.get(key)
-            inputs = (endpoints, desired.sources, holders.get(key, ""))
+            inputs = (endpoints, desired.sources, release_keys.get(key, ""))
             if cached is None or cached[0] != inputs:
                 cached = inputs, _pool(backend, *inputs)
             self._pools[key] = cached
@@ -224,18 +227,18 @@ class ProxyPlanner:
             plan.frontends[frontend_name] = Frontend(
                 front.port, front.tls, addresses, default, front.moved_ports.get(front.port, 0)
             )
-            # A step without lines requests the map look-up for one level: exact names, wildcards for one
-            # label, or the host that matches all names.
+            # Every frontend has three look-ups: for the exact name, for a wildcard that replaces the first
+            # label, and for the catch-all host. A step with no lines adds only the look-up of its level.
             plan.steps.update((frontend_name, level, "") for level in (EXACT, ONE_LABEL, ALL_NAMES))
 
 
 def _pool(
-    backend: BackendSpec, endpoints: frozenset[Address] | None, sources: tuple[str, ...], holder: str
+    backend: BackendSpec, endpoints: frozenset[Address] | None, sources: tuple[str, ...], release_key: str
 ) -> Pool:
     """Adds servers to a backend.
 
     `sources` are the node's addresses from which HAProxy connects to endpoints, at most one per IP family.
-    `holder` names the agent's socket for held requests, or is "".
+    `release_key` is the key of the Service's release backend, or "" if the Service cannot scale to zero.
     """
     if endpoints is None:
         return Pool(backend.rules, None)
@@ -260,12 +263,12 @@ def _pool(
         # The arguments are part of the name, because a running server cannot change them.
         name = re.sub(r"[^\w.:]", "", arguments.partition(" ")[0])
         servers[f"{name}-{hashlib.sha256(arguments.encode()).hexdigest()[:6]}"] = arguments
-    if holder:
-        # Only the release backend uses TLS. With TLS here, the handshake would wait for as long as the agent
-        # holds the request, and HAProxy would abort it after `timeout connect`.
+    if release_key:
+        # The connection to the agent never uses TLS, even if the pods do. The handshake would stall while the
+        # agent holds the request, and HAProxy would abort it after `timeout connect`.
         is_http2 = backend.protocol == routes.Backend.H2C or is_grpc(backend)
-        # HELD names both this backup server and the folder of the agent's sockets.
-        servers[HELD] = f"unix@../{HELD}/{holder} backup{' proto h2' if is_http2 else ''}"
+        # HELD is the name of this backup server, and also of the folder with the agent's sockets.
+        servers[HELD] = f"unix@../{HELD}/{release_key} backup{' proto h2' if is_http2 else ''}"
     return Pool(rules, servers)
 
 

@@ -4,8 +4,9 @@ The ingress proxy is the pod that serves Ingresses and Gateways on a node. Its H
 mode, and "master" here always means HAProxy's master process. Each reload starts a new worker, while old
 workers finish their requests. The admin socket reaches the newest worker.
 
-HAProxy routes requests by look-ups in the map routes.map. The "stamp" is the id of a configuration, which a
-worker keeps in that map under STAMP_KEY. An "endpoint" is the address and port of a server in a backend.
+HAProxy routes requests by look-ups in the map routes.map. We also store the id of a worker's configuration,
+its "stamp", in that map under STAMP_KEY, so that we can ask the worker which configuration it runs. An
+"endpoint" is the address and port of a server in a backend.
 
 Source: HAProxy's management manual, 9.3 and 9.4.
 """
@@ -123,10 +124,9 @@ class RuntimeApiClient:
                 (listed,) = await _exchange(streams, [f"show ssl crt-list -n {frontend}.list"])
                 for file, number, names in re.findall(r"^(\S+):(\d+) (.*)$", listed, re.MULTILINE):
                     if f"{file} {names}" in lines:
-                        last.append(
-                            RuntimeCommand(f"del ssl crt-list {frontend}.list {file}:{number}", "deleted")
-                        )
-            last += (RuntimeCommand(f"del ssl cert {file}", "deleted") for file in change.old_pems)
+                        text = f"del ssl crt-list {frontend}.list {file}:{number}"
+                        last.append(RuntimeCommand(text, success="deleted"))
+            last += (RuntimeCommand(f"del ssl cert {file}", success="deleted") for file in change.old_pems)
             await _run(streams, last)
             await _run(streams, [RuntimeCommand(f"set map routes.map {STAMP_KEY} {stamp}")])
 
@@ -143,6 +143,7 @@ class RuntimeApiClient:
                     after = await self._processes()
                 if after.newest in ([], before.newest):
                     raise ProxyError("HAProxy has not taken the new configuration: its log says why")
+                # The previous worker reports "Stopping: 0" until it has been told to stop.
                 for pid in before.newest:
                     while "Stopping: 0" in await self._ask_master(f"@!{pid} show info"):  # noqa: ASYNC110
                         await asyncio.sleep(_PAUSE_SECONDS)
@@ -155,7 +156,7 @@ class RuntimeApiClient:
         """Stops the old workers with the fewest requests and WebSockets, until few enough are left."""
         streams = {pid: (await self._ask_master(f"@!{pid} show sess")).count("\n") for pid in old}
         for pid in sorted(old, key=streams.__getitem__)[:-OLD_WORKERS_MAX]:
-            # A signal cannot be used, because these pids are valid only inside the pod's PID namespace.
+            # We cannot send a signal: HAProxy reports the pids of its own PID namespace, which is not ours.
             await self._ask(MASTER_SOCKET, f"expert-mode on; @!{pid} debug dev exit 0")
 
     async def _processes(self) -> _Processes:
@@ -197,7 +198,7 @@ _Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 @contextlib.contextmanager
 def short_path(folder: Path, name: str) -> Iterator[str]:
-    """Yields a path to a socket in a folder that fits the limit of 107 bytes. Raises: OSError."""
+    """Yields an alias of `folder / name` that fits the 107 bytes of a Unix socket's path. Raises: OSError."""
     opened = os.open(folder, os.O_PATH | os.O_DIRECTORY)
     try:
         yield f"/proc/self/fd/{opened}/{name}"
@@ -238,7 +239,7 @@ async def _exchange(streams: _Streams, commands: Sequence[str]) -> list[str]:
                 replies.append((await reader.readuntil(_PROMPT))[: -len(_PROMPT)].decode(errors="replace"))
     except asyncio.IncompleteReadError:
         raise ProxyError("HAProxy has closed its socket") from None
-    # HAProxy prompts for each line of a payload with a plus sign.
+    # A command may have a payload of several lines after `<<`. HAProxy prompts for each line with a plus.
     return [reply.lstrip("+ \n").rstrip() for reply in replies]
 
 

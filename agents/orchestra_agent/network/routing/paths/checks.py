@@ -41,19 +41,20 @@ _CONCURRENT_DIAGNOSES_MAX: Final = 8
 # `probe_now` probes at most this many paths, and further calls are then ignored for this time.
 _URGENT_PATHS_MAX = 64
 _URGENT_PAUSE_SECONDS = 2.0
-# Of all paths to nodes that are not ready, one is diagnosed in this interval.
+# A rate limit: among all paths to nodes that are not ready, at most one diagnosis starts in this interval.
 _UNREADY_INTERVAL_SECONDS: Final = 10.0
 # The pause before the same path is diagnosed again, if its node is not ready and does not reply.
 _UNREADY_RETRY_SECONDS: Final = 3 * _UNREADY_INTERVAL_SECONDS
 # Once this many paths have needed the tunnel and no direct route works, untested paths use the tunnel too.
 _TUNNELS_TO_GENERALIZE: Final = 3
-# After this many silent samples in a row, a path's override is dropped, because direct routes may work by
-# now.
+# After this many silent samples in a row, a path's override is evidently no help. It is removed, so that the
+# default route is tried again.
 _SILENT_SAMPLES_TO_RESET: Final = 4
 # The request to use the tunnel gets no reply, so it is sent this many times.
 _TUNNEL_REQUEST_REPEATS: Final = 3
-# A node is "send-only" if its probes arrive here, but it replies to none of ours. Such a node soon stops
-# sending too, because it gets no ARP replies. So the finding is remembered for this long.
+# A node is "send-only" if its probes arrive here, but none of our packets reach it. That can be seen only
+# briefly: our ARP replies do not reach it either, so its probes stop when its ARP cache expires. The node
+# therefore counts as send-only for this long after it was last seen to be.
 _SEND_ONLY_SECONDS: Final = 600.0
 
 
@@ -69,9 +70,9 @@ class _PathState:
     # does not set this to False, but the diagnosis that follows can.
     is_replying: bool | None = None
     has_ever_replied: bool = False
-    # Whether routine probes are AGENT_PING instead of KERNEL_PING. Both are ICMP echo requests, which the
-    # other node's kernel normally answers. Its agent also answers an AGENT_PING, even if the kernel or a
-    # firewall ignores pings.
+    # Whether routine probes are AGENT_PING instead of KERNEL_PING. Both are ICMP echo requests. Only the
+    # other node's kernel answers a KERNEL_PING. An AGENT_PING also gets a reply from that node's agent, so it
+    # works even if the kernel is set to ignore pings.
     needs_agent_ping: bool = False
     # The path is not diagnosed again before this time.
     next_diagnosis_at: float = 0.0
@@ -95,7 +96,7 @@ class PathChecks:
         self._is_ready = is_ready
         self._on_change = on_change
         self._rng = rng
-        # A token is the sequence number that a probe carries and its reply repeats.
+        # The prober numbers its probes, to match replies to them. It calls these numbers tokens.
         self.prober = PathProber(first_token=rng.getrandbits(32), on_tunnel_request=self._use_tunnel)
         # In all of these collections, a path is identified by the pod CIDR that it leads to.
         # The overrides that the routes should have. A path that needs none has no entry.
@@ -145,7 +146,7 @@ class PathChecks:
         ]
 
     def send_only_nodes(self) -> list[str]:
-        """Returns the nodes that are not ready, and that sent probes after they had stopped replying."""
+        """Returns the nodes that are not ready and are send-only (see _SEND_ONLY_SECONDS)."""
         return [
             state.path.node
             for state in self._suspects.values()
@@ -163,7 +164,8 @@ class PathChecks:
 
     async def run(self) -> None:
         """Sends probes and runs diagnoses until it is cancelled."""
-        # If `run` was cancelled earlier, a diagnosis that had not started yet has not removed its entry.
+        # `run` may be called again after a cancellation. A diagnosis task that was cancelled before it began
+        # never ran its `finally`, and so is still listed.
         self._diagnoses.clear()
         # The cancellation may also have left probes that wait for replies.
         self.prober.forget_all()
@@ -187,8 +189,8 @@ class PathChecks:
         states = [self._states[cidr] for cidr in dict.fromkeys(due) if cidr not in self._diagnoses]
         sent = [self._send_routine_probes(state) for state in states]
         await asyncio.sleep(_TICK_SECONDS)
-        # Stops accepting replies. After a stall of this agent, some may still be unread. That only causes a
-        # needless diagnosis.
+        # Later replies are ignored. If our event loop was blocked, a reply may still be unread in the socket.
+        # Its probe then counts as lost, which only causes a needless diagnosis.
         self.prober.forget(itertools.chain(*sent))
         for state, (regular, full_size) in zip(states, sent, strict=True):
             if not regular.is_answered:
@@ -277,7 +279,7 @@ class PathChecks:
         cidr = state.path.pod_cidr
         try:
             if state.is_replying is not False:
-                # This result comes much sooner than a sample, so Services can avoid the node early.
+                # A sample takes two seconds. This check is faster, and updates `unresponsive_nodes` early.
                 (has_replied,) = await self.prober.quick_check([state.path])
                 self._set_replying(state, is_replying=has_replied)
             for _ in range(_SILENT_SAMPLES_TO_RESET + 1):
@@ -297,7 +299,8 @@ class PathChecks:
             elif not (state.has_ever_replied or state.was_ready):
                 del self._suspects[cidr]
         if state.was_ready or state.is_replying:
-            # The pause grows with the cluster, because all other nodes diagnose a faulty node too.
+            # Every node diagnoses its own path to a faulty node. A pause in proportion to the number of nodes
+            # limits the probes that the faulty node receives in total.
             pause = len(self._states) / _NEW_PATHS_PER_TICK
         else:
             pause = _UNREADY_RETRY_SECONDS

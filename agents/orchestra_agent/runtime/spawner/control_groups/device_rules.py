@@ -38,7 +38,9 @@ DEFAULT: tuple[Rule, ...] = (
     ("c", 136, ANY, "rwm"),
     ("c", 10, 200, "rwm"),
 )
-# Unrelated drivers share these major numbers: memory, terminals, and "misc".
+# The major numbers of the memory devices, terminals and "misc" devices. Each covers unrelated devices, such
+# as
+# /dev/null and /dev/mem, so no rule may allow all of its minor numbers.
 _SHARED_MAJORS = (1, 4, 5, 10)
 
 # The values of BPF_DEVCG_DEV_* and BPF_DEVCG_ACC_*.
@@ -75,9 +77,10 @@ def gives_devices(source: str, volume: str) -> bool:
     `volume` is the volume's path on the node, and `source` is the path that is mounted: the same, or a
     subPath in it.
 
-    The result is true for a volume below /dev, such as /dev/dri, and for a volume that is a single file. It
-    is false for a mount of /dev itself or of /dev/shm. It is also false for a directory elsewhere, because a
-    pod could create a device file for one of the node's disks there, and so gain access to that disk.
+    - True for a volume below /dev, such as /dev/dri, but not for /dev itself or /dev/shm.
+    - True for a volume elsewhere whose path is not a directory, since it may be a device file.
+    - False for a directory elsewhere, and for a subPath in it. A pod could create a device file for one of
+      the node's disks there, and so gain access to that disk.
     """
     is_device_volume = _is_in_dev(volume) and os.path.realpath(source) != "/dev"
     return is_device_volume or (source == volume and not os.path.isdir(source))
@@ -113,7 +116,8 @@ def write_list(group: str, rules: Sequence[Rule]) -> None:
     try:
         for kind, *numbers, access in rules:
             device = ":".join("*" if number == ANY else str(number) for number in numbers)
-            # A node agent that runs in a container cannot allow a device that is denied to itself.
+            # If this node is itself a container, its own cgroup may deny the device. The kernel then refuses
+            # the rule, and the device stays denied.
             with contextlib.suppress(PermissionError):
                 os.write(fd, f"{kind} {device} {access}".encode())
     finally:
@@ -123,8 +127,8 @@ def write_list(group: str, rules: Sequence[Rule]) -> None:
 def make_once(group: str, rules: Sequence[Rule]) -> None:
     """Creates a cgroup v1 with these rules, unless it exists and has rules already.
 
-    Containers that need only the DEFAULT rules can share such a cgroup, which saves creating one for each.
-    Raises: OSError.
+    All containers that need only the DEFAULT rules can join one cgroup of the devices controller, and each
+    start of such a container calls this for that cgroup. Raises: OSError.
     """
     listed = cgroupfs.read(f"{group}/devices.list")
     # The list of a cgroup that allows everything is `a *:* rwm`.

@@ -1,22 +1,22 @@
 """Coordinates the moves of volumes that share a pod, since the pod can run only where all of them are.
 
-A PersistentVolume's data is a folder on one node, and a *move* copies it to another node. A user requests the
-move of one volume as a Task, whose `verb` is the type of the operation and whose `node` is the destination.
-`tasks.py`, which plans each task's next step, calls these pure functions.
+Orchestra's built-in provisioner keeps a PersistentVolume's data in a folder on one node, and a *move* copies
+it to another node. A `Task` is one operation on one volume. In a move, its `verb` is MOVE and its `node` is
+the destination. `tasks.py`, which plans each task's next step, calls these pure functions.
 
 A VolumeObserved is the current state of one volume: `node` has its data, and `claim` names its
 PersistentVolumeClaim. Its method `copies()` parses the annotation that stores the volume's tasks:
 `copies().task` is the running task, and `copies().ended` is the outcome of the last finished one.
 
-A volume's `group.others` are the other volumes that share pods with it. When one volume is moved, each of the
-others starts a move with the same task id, and all pass through the stages together:
+A volume's `group.others` are the other volumes that share pods with it. When a user moves one volume, each of
+the others starts a move with the same task id, and all pass through the stages together:
 
-- No volume stops the pods before all have been copied once while the pods still ran.
-- No volume switches to the new node before all have copied their final changes.
+- The pods keep running until every volume has been copied once.
+- No volume switches to the new node before the final changes of every volume have been copied.
 - If one move fails, all fail.
 
-`Task.stage` is a move's current stage. When a volume has finished the copying of that stage, `Task.ready` is
-set to the stage's name, and the volume waits for the others. Entering the next stage resets `ready` to "".
+`Task.stage` names a move's current stage, and `Task.ready` is "" while that stage is still copying. Then
+`ready` is set to the stage's name, so `ready == stage` means that the volume only waits for the others.
 """
 
 from orchestra.control.controllers.storage.plans.copies.model import VolumeObserved
