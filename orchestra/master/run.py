@@ -5,10 +5,10 @@ opens the store and calls `serve`. `assemble` creates the components and connect
 work into child processes to use more cores. Each of them calls `assemble` too (see `processes/child.py`).
 
 `backend` is the open key-value store (the embedded Raft store, or etcd), with the masters' leader election.
-Its `gate` is the access control that authenticates, rate-limits and authorizes every call. `live` holds the
-current settings, which change when the configuration is reloaded. An actor is a background task that a
-`Supervisor` restarts after a crash. `registry` is the built-in registry for container images, and `network`
-has the cluster's address ranges for pods and Services. An agent is a node daemon, like the kubelet.
+`backend.gate` authenticates, rate-limits and authorizes every API call. `live` holds the current settings,
+which change when the configuration is reloaded. An actor is a background task that a `Supervisor` restarts
+after a crash. `registry` is the built-in registry for container images, and `network` has the cluster's
+address ranges for pods and Services. An agent is a node daemon, like the kubelet.
 """
 
 import asyncio
@@ -82,8 +82,8 @@ async def run_master(live: LiveSettings[MasterSettings], stop: asyncio.Event) ->
             return
         store = backend.store
         if isinstance(store, LocalStore):
-            # The collector takes unexplained growth of the heap for garbage, so tell it how many records the
-            # in-memory store holds: its current keys (`machine`) and their past changes (`history`).
+            # The collector runs a full collection when the heap is larger than expected. The expected size
+            # depends on the in-memory store's current keys (`machine`) and their past changes (`history`).
             collector.count_records = lambda: len(store.machine) + len(store.machine.history)
         try:
             with (
@@ -100,7 +100,7 @@ def tune_process() -> None:
     raise_open_files_limit()
     # Threads allocate from glibc's main arena, because every other arena retains free memory.
     share_one_heap()
-    # Long loops yield to the event loop by elapsed time. The default is to yield after a number of steps.
+    # Make long-running loops yield to the event loop after a time, instead of after a number of steps.
     use_timed_budgets()
     # While a thread computes, the event loop waits this long for the GIL after each system call.
     sys.setswitchinterval(0.0005)
@@ -155,7 +155,8 @@ async def serve(
         network = parts.network
         server = parts.server
         # A marker file records that this master was stopped gracefully. After a restart, the control plane
-        # uses it to tell a planned shutdown of the whole cluster from a crash (see `planned_stop.py`).
+        # calls `consume` to ask whether that happened. If so, it regards nodes that have not reconnected as
+        # shut down, and not as crashed.
         planned_stop = PlannedStop(settings.data_dir, settings.name, backend.election)
         parts.consume_planned_stop = planned_stop.consume
         parts.registry.start(supervisor)
@@ -164,8 +165,8 @@ async def serve(
         supervisor.start("ranges", network.follow)
         # This task follows the CustomResourceDefinitions, and serves their kinds.
         supervisor.start("definitions", parts.objects.defined.run)
-        # In a pod, 127.0.0.1 is the pod itself. So a master that listens there also listens on another
-        # loopback address (`further_hosts`), which is routed from pods to their node.
+        # Pods cannot reach a master at 127.0.0.1. For such a master, `further_hosts` adds 127.77.255.1.
+        # Although that is a loopback address too, Orchestra gives pods a route that sends it to their node.
         port = parts.port = await server.start(settings.listen, settings.further_hosts)
         try:
             await backend.start(supervisor, settings.api_address(port), parts.objects)
@@ -173,6 +174,7 @@ async def serve(
                 from orchestra.master.virtual_ip import start_virtual_ips
 
                 await start_virtual_ips(parts)
+            # This task discards the marker of a graceful stop as soon as another master is the leader.
             supervisor.start("planned-stop", planned_stop.watch, restart=False)
             # `forget` drops the task from the supervisor's status once it has finished.
             supervisor.forget("planned-stop")
@@ -180,7 +182,8 @@ async def serve(
             log.info("serving", master=settings.name, listen=settings.listen, port=port)
             async with _serve_metrics(settings.metrics_listen, server):
                 notify.report_ready("serving")  # To systemd, like sd_notify.
-                # `keep_initializing` retries setting up the address ranges, and ends only by raising.
+                # The last two end only by raising: if the store fails, or the address ranges cannot be set
+                # up.
                 await first_of(stop.wait(), backend.failed(), network.keep_initializing())
                 if stop.is_set():
                     planned_stop.record()
@@ -204,9 +207,8 @@ async def assemble(
 ) -> AsyncIterator[MasterParts]:
     """Creates the components of a master's process, and yields them.
 
-    Only access control and the reporting of writes to the leader are started here. The caller starts the
-    rest. In a child process `is_parent` is false, and `started_seconds` is the Unix time at which the parent
-    started.
+    It starts only the tasks of access control and the task "changes". The caller starts the rest. In a child
+    process `is_parent` is false, and `started_seconds` is the Unix time at which the parent started.
     """
     clock = SystemClock()
     settings = live.value
@@ -234,7 +236,7 @@ async def assemble(
             cluster_address=settings.cluster_address,
         )
         registry = _open_registry(backend, settings, stack)
-        web = HttpDispatcher(backend, objects, registry, lambda: server)
+        web = HttpDispatcher(backend, objects, registry, server=lambda: server)
         server: ApiServer = ApiServer(
             objects,
             info,
@@ -254,7 +256,7 @@ async def assemble(
         # Identity issues the certificates of nodes and the tokens of ServiceAccounts. `hub` manages the
         # agents' sessions, and is None unless this master is the leader.
         server.add(services["Identity"], IdentityService(gate, objects, lambda: server.hub))
-        # Signs a new pod's first service account token, which the leader sends along with the pod.
+        # The leader sends a new pod to its node with a signed ServiceAccount token, to save the node a call.
         server.token_signer = partial(first_token_signer, gate, objects)
         # Reviews is the gRPC form of TokenReview and the access reviews. Access lets administrators manage
         # users, join tokens and the cluster's keys.
@@ -269,8 +271,9 @@ async def assemble(
                 backend.members,
             ),
         )
-        # This task passes the records of `changes` to `report_marks`, which sends them to the leader.
-        supervisor.start("changes", partial(changes.run, server.insight.report_marks))
+        # This task sends the records of `changes` to the leader, which keeps the dashboard's history.
+        send_to_leader = server.insight.report_marks
+        supervisor.start("changes", partial(changes.run, send_to_leader))
         parts.objects = objects
         parts.network = network
         parts.registry = registry
@@ -286,12 +289,13 @@ def _open_registry(
     registry = RegistryService(
         backend.store,
         backend.gate,
-        # The images are kept in FOLDER. On etcd the master's name is appended, because nothing locks the data
-        # directory then. Two masters that shared the folder would remove each other's blobs as garbage.
-        settings.data_dir / (f"{FOLDER}-{settings.name}" if settings.etcd else FOLDER),
-        backend,
-        (host_of(settings.listen), host_of(settings.advertise), *settings.tls_names),
-        lambda: backend.contact.problem,  # Why this master is cut off from the others, or "".
+        # With etcd, masters do not lock their data directory, and so may share one. Each then needs its own
+        # image folder, or their garbage collections would delete each other's blobs.
+        folder=settings.data_dir / (f"{FOLDER}-{settings.name}" if settings.etcd else FOLDER),
+        masters=backend,
+        hosts=(host_of(settings.listen), host_of(settings.advertise), *settings.tls_names),
+        # Why this master is cut off from the others, or "".
+        unavailable_reason=lambda: backend.contact.problem,
     )
     stack.push_async_callback(registry.close)
     return registry
@@ -334,8 +338,8 @@ async def _wait_writable(objects: ObjectStore, keys: MasterKeys, network: Master
             # The keyring has the secret keys. A cluster without access control ("not secure") needs none.
             await keys.wait_until(lambda: keys.has_keyring or not keys.is_secure)
             await network.initialize()
-            # Guards are conditions for each write, such as being the leader. These writes need none.
-            await objects.guarded(()).ensure_namespaces()
+            # `guarded` returns a store for Orchestra's own writes. `guards` are preconditions of each write.
+            await objects.guarded(guards=()).ensure_namespaces()
     except (ApiError, TimeoutError) as error:
         why = str(error) or "no majority of masters answers"
         log.warning("the store is not writable yet", why=why)

@@ -56,7 +56,7 @@ async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
     """
     path = settings.key_file
     stored = await asyncio.to_thread(load_keys, path) if path else None
-    # A keyring with version 0 has no keys of a cluster yet.
+    # `keyring.version` is 0 until this master has the cluster's keys.
     if is_new and (stored is None or not stored.keyring.version):
         stored = None if settings.insecure else _initial_keys(settings)
     elif is_new and stored is not None and not _belongs_to_cluster(stored, settings):
@@ -68,9 +68,9 @@ async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
     hosts = [host_of(each) for each in addresses if not is_wildcard(each)]
     # Collect the hosts for the serving certificate. Pods connect to a master by IP address. If the settings
     # have a host name or a wildcard such as 0.0.0.0 instead, the certificate gets all of the machine's IPs.
-    # `ip_problem` returns an error message for a text that is not an IP address. A master on 127.0.0.1 also
-    # listens on LOCAL_API_HOST, a special address that pods route to their node.
+    # `ip_problem` returns an error message for a text that is not an IP address.
     has_unknown_ip = any(map(is_wildcard, addresses)) or any(ip_problem(host.strip("[]")) for host in hosts)
+    # Pods cannot reach a master at 127.0.0.1, so such a master also listens on the address LOCAL_API_HOST.
     hosts += ("localhost", "127.0.0.1", "::1", LOCAL_API_HOST, os.uname().nodename, *settings.tls_names)
     if has_unknown_ip:
         hosts += machine_addresses()
@@ -79,14 +79,13 @@ async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
 
 
 def _belongs_to_cluster(stored: pb.MasterKeys, settings: MasterSettings) -> bool:
-    """Returns whether the existing key file of a master that seems new belongs to this cluster.
+    """Returns whether a key file belongs to this cluster, although this master's store has no data.
 
-    It does if an interrupted attempt to join this cluster has left the file behind, or if the store is an
-    external etcd. It also does if the data directory has a write-ahead log (WAL), which means that the
-    embedded store is damaged and not new.
+    It does in three cases: an interrupted attempt to join this cluster has left the file behind; the store is
+    an external etcd; or the data directory has a write-ahead log (WAL), so the store is damaged, not new.
     """
     if settings.join_string is not None:
-        # The join string that the user gives to --join pins the public key of the cluster's authority.
+        # The join string is the value of --join. Its `pin` is the public key of the cluster's CA.
         return key_id(settings.join_string.pin) in stored.keyring.authority_keys
     # `settings.join` has the addresses of the running masters whose cluster this one joins.
     return bool(settings.join or settings.etcd) or (settings.data_dir / WAL).exists()
@@ -104,7 +103,7 @@ def _initial_keys(settings: MasterSettings) -> pb.MasterKeys:
     peers = settings.initial_cluster.values()
     if len(peers) > 1 and settings.founding_token:
         key = derived_key(settings.founding_token, ",".join(keys.trust.awaited))
-        trusts.add_authority(keys.trust, keys.keyring, int(time.time()), key)
+        trusts.add_authority(keys.trust, keys.keyring, now_seconds=int(time.time()), founding_key=key)
     # With `trusts_local`, programs of root and of the master's user on this machine need no credentials.
     elif len(peers) > 1 and not (settings.trusts_local and all(map(is_loopback, peers))):
         raise UsageError(
@@ -135,8 +134,8 @@ async def start_access(
     encrypted_store = EncryptedStore(backend.store, keys)
     # The lambda selects the kinds whose field values must be kept out of the history.
     changes = ChangeRecorder(clock, lambda kind: kind is SECRET or encrypted_store.encrypts(kind))
-    # Admission plugins. `controller_plugins` add a taint to new nodes and a finalizer to storage objects,
-    # which controllers later remove. `caller_plugins` are those for API requests, like NodeRestriction.
+    # Admission plugins. `controller_plugins` add the not-ready taint to new Nodes, and protection finalizers
+    # to objects such as PersistentVolumeClaims. `caller_plugins`, such as NodeRestriction, check the caller.
     plugins = (*controller_plugins(), *caller_plugins(gate, encrypted_store), changes)
     objects = ObjectStore(
         encrypted_store,
@@ -148,10 +147,10 @@ async def start_access(
         authorize=partial(authorize, gate),
         author=partial(calling_author, gate, encrypted_store),
     )
-    # `records` caches the credentials and the Trust record. `backend.names` returns the names of all masters.
-    records = CredentialCache(backend.store, keys, clock, backend.names)
-    policy = CachingAuthorizer(objects)
-    await records.load()
+    # This also caches the Trust record. `backend.names` returns the names of the masters in the Raft group.
+    credentials = CredentialCache(backend.store, keys, clock, backend.names)
+    authorizer = CachingAuthorizer(objects)
+    await credentials.load()
     # `keyring_version` is the version of the cluster's newest keyring, or 0 if it has never had one.
     # `has_keyring` says whether this master has that version.
     if keys.trust.keyring_version and not keys.has_keyring and len(backend.names()) == 1:
@@ -159,14 +158,16 @@ async def start_access(
             f"{keys.path}: the cluster's keys are not there, and no other master has them: "
             "put the file back, or the .keys file of a backup in its place"
         )
-    gate.attach(records, policy)
-    supervisor.start("credentials", records.follow)
-    supervisor.start("roles", policy.run)
+    gate.attach(credentials, authorizer)
+    supervisor.start("credentials", credentials.follow)
+    supervisor.start("roles", authorizer.run)
     # This task ends the streaming calls whose callers have lost their credential or a permission.
     supervisor.start("streams", gate.run)
     if not is_parent:
         return objects, encrypted_store, changes
-    supervisor.start("keys", records.maintain_trust)
+    # After each change of the Trust record, this task saves the key file, and shares the keyring with other
+    # masters.
+    supervisor.start("keys", credentials.maintain_trust)
     supervisor.start("audit", gate.audit.run)
     if not keys.is_secure:
         log.warning(

@@ -1,4 +1,4 @@
-"""The errors of etcd's API, and the mapping to them from the errors of Orchestra's store.
+"""The errors of etcd's gRPC API, which Orchestra serves, and the mapping to them from its store's errors.
 
 The texts are copied verbatim, because etcd's clients distinguish errors by their text.
 
@@ -108,8 +108,8 @@ MISSING_LEADER_KEY: Final = RpcStatus(Code.UNKNOWN, '"leader" field must be prov
 WATCH_RANGE_EMPTY: Final = "mvcc: watcher range is empty"
 WATCH_DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 
-# The status for each error type of the store or a Raft member. The store's error `StoreUnavailable` is not
-# listed: its status depends on the member's state, so `handlers.MethodFactory` chooses it.
+# The status for each error type of the store and of changes to its Raft membership. `StoreUnavailable` is not
+# listed, because its status depends on this server's Raft state (see `handlers.py`).
 STATUSES: Final[Mapping[type[Exception], RpcStatus]] = {
     mvcc.Compacted: COMPACTED,
     mvcc.FutureRevision: FUTURE_REVISION,
@@ -145,7 +145,7 @@ STATUSES: Final[Mapping[type[Exception], RpcStatus]] = {
 
 
 def status_of_api_error(error: ApiError) -> RpcStatus:
-    """Returns the status for an error of access control or of the Kubernetes API.
+    """Returns the status for one of Orchestra's general API errors, such as a failed authorization.
 
     A denial and a rate limit get etcd's exact text, which its clients recognize. Other errors keep their own
     message.

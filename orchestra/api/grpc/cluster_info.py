@@ -1,4 +1,4 @@
-"""The Cluster gRPC service: the version and status of the masters (control-plane servers), and their members.
+"""The Cluster gRPC service: the version, status and Raft membership of the masters (control-plane servers).
 
 It backs commands such as `orchestra cluster-info`, `orchestra member` and `orchestra snapshot save`. Each
 master is a member of one Raft group, and `members.py` implements the calls about that group. The leader, or
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 # The prefix of all objects' keys in the store.
 REGISTRY: Final = kinds.REGISTRY.encode()
-# A status lists at most this many `detours`: one entry for each node that has failed to reach some master.
+# The field `detours` of a status lists the nodes that have failed to reach some master, at most this many.
 DETOURS_MAX: Final = 100
 _STATUS: Final = f"/{api.DESCRIPTOR.services_by_name['Cluster'].full_name}/Status"
 
@@ -48,7 +48,7 @@ class MasterInfo:
     disk_bytes_written: Callable[[], int] = field(default=lambda: 0)
     # Returns the state of this process's supervised background tasks, which are called actors.
     actors: Callable[[], Sequence[ActorStatus]] = field(default=lambda: ())
-    # The same for the master's other processes. They appear in the status, but not in this process's metrics.
+    # The same for the other processes, if the master runs as several. They appear only in the status.
     other_actors: Callable[[], Sequence[ActorStatus]] = field(default=lambda: ())
     # Adds the metrics of the master's other components to a scrape.
     add_metrics: Callable[["Metrics"], None] = field(default=lambda metrics: None)
@@ -103,7 +103,7 @@ class ClusterService:
                 await self._objects.store.range(Range(REGISTRY, count_only=True))
             return await self._forwarding.unary(_STATUS, request.SerializeToString(), context)
         if request.try_masters:
-            # Asks a sample of nodes to connect to every master, so that their `detours` below are current.
+            # Asks a sample of nodes to connect to every master, and waits until they report which they reach.
             await hub.reachability.try_masters()
         leader = self._leader()
         # Counts all objects. As in etcd, a serializable read is answered from one member's local data.
@@ -140,14 +140,15 @@ class ClusterService:
         return api.CheckExtensionsResponse(faults=await checks.ExtensionChecks(self._objects).faults())
 
     async def HomeRoot(self, request: api.HomeRootRequest, context: Context) -> api.HomeRootResponse:
-        """Returns the root certificate of the CA for Ingresses with private host names, such as `web.lan`."""
+        """Returns the root certificate of Orchestra's own CA for Ingresses (the "home" CA).
+
+        That CA signs certificates for names such as `web.lan`, for which no public CA would issue one.
+        """
         authority = await import_in_thread("orchestra.control.edge.certificates.ca_secrets")
-        # The first call of `home_authority` creates the CA's Secret. That write is Orchestra's own, so it
-        # must not be subject to the admission checks on this caller. `guarded` returns a store that skips
-        # them, and `()` adds no preconditions. The caller gets only the public certificate.
-        return api.HomeRootResponse(
-            certificate=(await authority.home_authority(self._objects.guarded(()))).root
-        )
+        # The first call of `home_authority` creates the CA's Secret. Orchestra writes that on its own behalf,
+        # so this store skips the admission plugins that check the caller. `guards` are write preconditions.
+        internal_store = self._objects.guarded(guards=())
+        return api.HomeRootResponse(certificate=(await authority.home_authority(internal_store)).root)
 
     @property
     def _raft_members(self) -> Members:

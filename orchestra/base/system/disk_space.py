@@ -1,4 +1,4 @@
-"""Limits the disk space that images, backups and copies of PersistentVolumes' data may take.
+"""Keeps large writes, such as image pulls and backups, from filling a disk.
 
 A node evicts pods when the free bytes or inodes of its disk fall below the eviction thresholds. Code that
 writes much data asks a `DiskBudget` first, which keeps those thresholds plus a margin free.
@@ -10,12 +10,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-# The default eviction thresholds for bytes and inodes, each as (percentage of the capacity, maximum).
-# Without a maximum, Kubernetes' default of 10 % would waste too much of a large disk.
+# The default eviction thresholds for bytes and inodes, each as (percentage of the capacity, maximum): the
+# smaller of the two applies. Without a maximum, Kubernetes' 10 % would waste too much of a large disk.
 BYTES_THRESHOLD: Final = (10, 1 << 30)
 INODES_THRESHOLD: Final = (5, 100_000)
-# The margins above the thresholds, in the same form. They are for running pods and for other concurrent
-# writers.
+# The margins that stay free in addition to the thresholds, in the same form. They leave room for what pods
+# and other processes write in the meantime.
 _BYTES_MARGIN: Final = (3, 256 << 20)
 _INODES_MARGIN: Final = (3, 10_000)
 
@@ -34,8 +34,8 @@ def format_mebibytes(count: int) -> str:
 class DiskBudget:
     """The space that may still be used on the file system of `path`.
 
-    Every call measures the file system again, so several writers can share one budget. The methods raise
-    OSError.
+    It allocates nothing: every call measures the file system again, and so sees what others have written. The
+    methods raise OSError.
 
     thresholds: the node's eviction thresholds as [bytes, inodes], or empty for the defaults.
     """

@@ -1,7 +1,7 @@
 """Implements `orchestra api-resources` and `orchestra api-versions`, which work like kubectl's.
 
-The built-in kinds are defined in the command line's own code. Only the kinds of CustomResourceDefinitions
-("custom kinds") are fetched from a master (a control plane server).
+Unlike kubectl, they do not use API discovery for the built-in kinds, which `built_in` lists. Only the kinds
+of CustomResourceDefinitions ("custom kinds") are fetched from a master (a control plane server).
 
 A `Session` is one run of a command, with its parsed flags, its output streams and its API client. A `Kind`
 describes a type of object, and a `Resource` one API version in which a kind is served. Both have the
@@ -23,7 +23,7 @@ from orchestra.objects.kinds.resources import Resource, built_in
 async def _fetch_custom_kinds(session: Session) -> Sequence[Kind]:
     """Returns the cluster's custom kinds. If no master answers, it prints a warning and returns none.
 
-    It also warns that the APIs of aggregated servers (APIServices) can only be used with kubectl.
+    If the cluster has aggregated API servers, it also tells the user to use kubectl for their kinds.
     """
     try:
         custom_kinds = await session.custom_kinds()
@@ -42,13 +42,14 @@ async def _fetch_custom_kinds(session: Session) -> Sequence[Kind]:
 def _select_resources(session: Session, custom_kinds: Sequence[Kind]) -> list[Resource | Kind]:
     """Returns the built-in and custom resources that match the flags, in the order of --sort-by."""
     options = session.options
-    # Like kubectl, list a resource only once in each API group. A "view" is an additional API version of the
-    # kind `resource.stored`. The view autoscaling/v1 is skipped, because autoscaling/v2 is listed. The view
-    # of Events in events.k8s.io is listed, because Events are stored in the core group.
+    # Like kubectl, list a kind only once in each API group. Each kind is stored in one API version
+    # (`stored`), and `is_view` marks its other versions. So HorizontalPodAutoscalers are listed only in
+    # autoscaling/v2, but Events both in v1 and in events.k8s.io/v1.
     built_in_resources: list[Resource | Kind] = [
         resource for resource in built_in() if not resource.is_view or resource.group != resource.stored.group
     ]
-    # `given_flags` has the names of the flags that the user has passed explicitly.
+    # `preferred_versions` keeps one API version of each custom kind. `given_flags` has the names of the flags
+    # that the user has passed explicitly.
     kinds = [
         kind
         for kind in (*built_in_resources, *preferred_versions(custom_kinds))
@@ -110,8 +111,8 @@ COMMANDS = (
     Command(
         "api-resources",
         "Print the resources that the server knows.",
-        "[options]",
-        (
+        usage="[options]",
+        flags=(
             Flag("api-group", "List only the resources of this API group."),
             Flag("categories", "List only the resources in these categories.", type="list"),
             Flag(
@@ -120,12 +121,12 @@ COMMANDS = (
                 type="bool",
             ),
             NO_HEADERS,
-            Flag("output", "The output format: wide or name.", "o"),
+            Flag("output", "The output format: wide or name.", short="o"),
             Flag("sort-by", "The column to sort by: name or kind."),
             Flag("verbs", "List only the resources that support these verbs.", type="list"),
         ),
-        "orchestra api-resources -o wide\norchestra api-resources --namespaced=false",
-        _api_resources,
+        examples="orchestra api-resources -o wide\norchestra api-resources --namespaced=false",
+        run=_api_resources,
     ),
     Command(
         "api-versions",

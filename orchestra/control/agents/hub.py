@@ -427,7 +427,7 @@ class AgentHub:
         self._loads.session_opened(node)
         # An agent that presents a receipt also sends the total number of its pods, in `pod_count`.
         log.info("agent connected", node=node, pods=register.pod_count or len(register.pods))
-        return self._welcomes.first_welcome(session, takes_receipt=keeps_pods)
+        return self._welcomes.first_welcome(session, is_receipt_accepted=keeps_pods)
 
     def _may_lack_pods(self, node: str) -> bool:
         """Whether a node may lack a pod although its agent has been sent all queued updates.

@@ -1,6 +1,7 @@
-"""Checks the RBAC permissions of the current caller of the Insight service (the dashboard, `orchestra why`).
+"""Checks the RBAC permissions of the current caller of the Insight service.
 
-The service runs on the master that runs the controllers, and reads their informers directly. So it must
+Insight is the gRPC service that reports the cluster's health, for example to the web dashboard. It runs on
+the same master (control plane server) as the controllers, and reads their informers directly. So it must
 itself leave out what the caller may not list. A permission is given as the `Attributes` of a request: its
 verb, API group, resource and namespace.
 """

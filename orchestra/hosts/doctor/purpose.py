@@ -1,8 +1,8 @@
 """Describes what a machine is meant to run, and so which ports and folders have to be checked on it.
 
-A machine has the role "master" (control plane), the role "agent" (node), or both. `orchestra doctor` derives
-the roles from the local processes and configuration files. `orchestra fleet up`, which installs Orchestra on
-machines over SSH, takes them from the user's list of those machines.
+A machine has the role "master" (control plane), the role "agent" (node), or both. `orchestra doctor`, which
+checks the local machine, derives the roles from its processes and configuration files. `orchestra fleet up`,
+which installs Orchestra on machines over SSH, takes them from the user's list of those machines.
 """
 
 from collections.abc import Mapping
@@ -28,7 +28,7 @@ class RolePort(NamedTuple):
 
 
 VXLAN_PORT: Final = RolePort("udp", 4789, AGENT, "the pods' VXLAN tunnel")
-# The ports on which a node's HAProxy serves the routes of Ingresses and Gateways.
+# The ports of a node's HAProxy, which serves Ingresses and Gateways. Messages call it "the proxy of routes".
 WEB_PORTS: Final = (
     RolePort("tcp", 80, AGENT, "the proxy of routes"),
     RolePort("tcp", 443, AGENT, "the proxy of routes"),
@@ -42,7 +42,7 @@ class MachinePurpose:
     roles: frozenset[str] = frozenset((MASTER, AGENT))
     # The roles that are installed already. It is not a problem if their ports are in use.
     installed: frozenset[str] = frozenset()
-    # The values of the flags, by role and by the flag's name without dashes in front.
+    # The values of the flags, by role and by name, as in flags["master"]["data-dir"] for --data-dir.
     flags: Mapping[str, Mapping[str, object]] = field(default_factory=dict)
 
     def flag(self, role: str, name: str) -> str:

@@ -30,7 +30,7 @@ from orchestra.pb import core, networking
 if TYPE_CHECKING:
     from orchestra.client import Client
 
-# Browsers resolve NAME.localhost to this address. One node of the cluster serves Ingresses there.
+# Browsers resolve NAME.localhost to this address, at which the local cluster serves its Ingresses.
 _LOOPBACK: Final = "127.0.0.1"
 # How long to wait for a download of HAProxy, which serves the Ingresses, and for a route to answer.
 _DOWNLOAD_SECONDS = 60.0
@@ -54,13 +54,12 @@ def local_ingresses(
         meta = service.metadata
         in_default = meta.namespace == "default"
         host = f"{meta.name}.localhost" if in_default else f"{meta.name}.{meta.namespace}.localhost"
-        # The ports that most likely serve HTTP.
-        ports = web_ports([port for port in service.spec.ports if _may_speak_http(port)])
+        likeliest_http_ports = web_ports([port for port in service.spec.ports if _may_speak_http(port)])
         has_route = any(
             route.host == host or (namespace, route.service) == (meta.namespace, meta.name)
             for namespace, route in routes
         )
-        if ports and service.spec.selector and not has_route:
+        if likeliest_http_ports and service.spec.selector and not has_route:
             ingress = networking.Ingress()
             ingress.metadata.namespace = meta.namespace
             ingress.metadata.name = f"{meta.name}.localhost"
@@ -71,7 +70,7 @@ def local_ingresses(
             )
             # This is the IngressClass of Orchestra's built-in ingress controller, which runs HAProxy.
             ingress.spec.ingressClassName = OWN_CLASS
-            add_route(ingress, host, "/", meta.name, ports[0].port)
+            add_route(ingress, host, path="/", service=meta.name, port=likeliest_http_ports[0].port)
             yield ingress
 
 
@@ -79,8 +78,8 @@ def _may_speak_http(port: core.ServicePort) -> bool:
     """Guesses from its names and its number whether a Service's port serves HTTP."""
     names = [each for each in (port.appProtocol, port.name, port.targetPort.strVal) if each]
     has_web_name = any(each.partition("-")[0] in ("http", "web", "ui") for each in names)
-    # `guessed_scheme` returns "http" for ports 80 and 8080, but also for most ports that have a nodePort.
-    # Trust the latter only for an unnamed port, so that one named "postgres" gets no Ingress.
+    # `guessed_scheme` says "http" for almost any port with a nodePort, even one named "postgres". So for a
+    # port that has a name, its guess counts only if the number is 80 or 8080.
     return has_web_name or (guessed_scheme(port) == "http" and (not names or port.port in (80, 8080)))
 
 
@@ -123,7 +122,8 @@ class LocalhostIngresses:
         if not services or not self._creates_ingresses:
             return []
         created = []
-        for ingress in local_ingresses(services, (await self._client.list(INGRESS, "")).items):
+        existing = (await self._client.list(INGRESS, namespace="")).items
+        for ingress in local_ingresses(services, existing):
             try:
                 # `apply` returns the stored object, and whether it was created, changed or left as it was.
                 created.append((await self._client.apply(ingress))[0])
@@ -134,12 +134,12 @@ class LocalhostIngresses:
     async def report_urls(self, ingresses: Sequence[networking.Ingress] | None = None) -> list[str]:
         """Tests each host of the Ingresses, by default of all. Returns a line with its URL or a warning."""
         if ingresses is None:
-            ingresses = (await self._client.list(INGRESS, "")).items
+            ingresses = (await self._client.list(INGRESS, namespace="")).items
         if not ingresses:
             return []
-        # Only Ingresses of the classes that the built-in ingress controller serves are tested.
-        classes = served_names([*(await self._client.list(INGRESS_CLASS)).items])
-        routes = shown_routes(each for each in ingresses if class_of(each) in classes)
+        # Test only the Ingresses whose IngressClass belongs to the built-in ingress controller.
+        served_classes = served_names([*(await self._client.list(INGRESS_CLASS)).items])
+        routes = shown_routes(each for each in ingresses if class_of(each) in served_classes)
         try:
             async with asyncio.timeout(_DOWNLOAD_SECONDS):
                 # `provide` downloads HAProxy if it is missing, and returns whether the machine has it then.
@@ -160,8 +160,8 @@ class LocalhostIngresses:
         from orchestra.client.waiting.routes import wait_for_route
 
         try:
-            # Try HTTP first, and HTTPS only after a redirect, because a public CA may never issue the
-            # certificate.
+            # Use HTTPS only if HTTP redirects to it. The route's certificate may never arrive, because a
+            # public CA usually cannot validate a host name that is served on a developer's machine.
             http_route = route._replace(has_tls=False)
             # This retries until the route answers, fails permanently, or times out. `outcome.status` is the
             # last HTTP status, and `outcome.why_not` is the reason for a failure, or "".

@@ -21,6 +21,7 @@ from orchestra.images.oci.platforms import Platform
 from orchestra.images.oci.references import Reference
 from orchestra.images.workspace import BuildWorkspace
 
+# How many blobs are uploaded concurrently.
 _UPLOADS_MAX: Final = 4
 
 
@@ -48,7 +49,7 @@ async def send(image: ImageTree, registry: RegistryClient, name: Reference) -> U
         except RegistryError as error:
             if error.status not in (401, 403):
                 raise
-            # The response to HEAD has no body. So the upload is tried, whose error response gives the reason.
+            # A response to HEAD has no body that explains the denial. Try the upload, to get an explanation.
             return True
 
     async def upload() -> None:
@@ -82,9 +83,9 @@ async def find(
 ) -> ImageTree:
     """Looks an image up in a registry, for the given platforms or, if there are none, for all.
 
-    `version` is a tag or a digest. With `may_lack`, it is enough that the image has one of the platforms. The
-    blobs are downloaded on demand into the scratch folder of `workspace`, so the registry client has to stay
-    open while the image is used.
+    `version` is a tag or a digest. An index that lacks one of `platforms` is an error, but with `may_lack`
+    only if it lacks all of them. The blobs are downloaded on demand into the scratch folder of `workspace`,
+    so the registry client has to stay open while the image is used.
 
     Raises: OrchestraError.
     """
@@ -95,13 +96,14 @@ async def find(
         errors = []
         for platform in platforms:
             try:
-                chosen.append(root.parsed.choose(platform).platform)
+                best_manifest = root.parsed.choose(platform)
+                chosen.append(best_manifest.platform)
             except FormatError as error:
                 errors.append(error)
         if errors and not (may_lack and chosen):
             raise errors[0]
-        # Keep all images of a chosen platform. There may be several: Orchestra can build an image that has no
-        # Python and runs with the one installed on the node, and then builds one for each Python version.
+        # Keep all manifests of a chosen platform. Orchestra's own indexes may have several for one platform,
+        # one for each Python version.
         kept = {each.digest for each in root.parsed.manifests if each.platform in chosen}
         unwanted = {each.digest for each in root.parsed.manifests} - kept
 
@@ -115,8 +117,7 @@ async def find(
     async def download(blob: Descriptor) -> Path:
         workspace.check_free_space(blob.size)
         path = workspace.new_path()
-        # The argument only selects the hash algorithm.
-        digester = Digester(blob.digest)
+        digester = Digester(like=blob.digest)  # Uses the same hash algorithm.
         with path.open("wb") as file:
             async with aclosing(registry.blob(repository, blob)) as chunks:
                 async for chunk in chunks:

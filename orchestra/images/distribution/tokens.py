@@ -15,7 +15,7 @@ from orchestra.images.oci.documents import load_object, member
 from orchestra.images.oci.errors import FormatError
 
 ANSWER_BYTES_MAX: Final = 1 << 16
-# With one of these statuses, a token server may mean that it supports only the other request: GET or POST.
+# Some token servers support only GET, and some only POST. After one of these statuses, try the other method.
 TRY_OTHER_METHOD_STATUSES: Final = (400, 401, 404, 405)
 _PARAMETER: Final = re.compile(r'\b(\w+)=(?:"((?:[^"\\]|\\.)*)"|([^\s,]*))')
 
@@ -68,7 +68,7 @@ def token_requests(challenge: Mapping[str, str], scope: str, login: Login) -> li
 
 def token_in(data: bytes) -> str:
     """Returns the token in a token server's response body. Raises: FormatError."""
-    answer = load_object(data, "its answer", ANSWER_BYTES_MAX)
+    answer = load_object(data, what="its answer", bytes_max=ANSWER_BYTES_MAX)  # `what` is for error messages.
     # `member` returns "" for a missing key, and raises FormatError for a value of another type.
     if not (token := member(answer, "access_token", str) or member(answer, "token", str)):
         raise FormatError("its answer has no token")

@@ -4,9 +4,10 @@ The `orchestra snapshot` commands use this. A master is a control plane server, 
 in the subfolder FOLDER of its data directory. Each file is a "piece": a blob or manifest of a container
 image.
 
-A backup has two parts. The first is a snapshot of the cluster's key-value store, whose keys under PREFIX hold
-the digest of each piece and of each image tag. The second is the "annex", a ZIP archive whose files are
-called "items". Each piece is saved there as an item with the name BACKUP_ITEM_PREFIX plus its digest.
+A backup has two parts. The first is a snapshot of the cluster's key-value store. Its keys under PREFIX hold
+an `ImageRecord` for each blob, manifest and tag, whose `digest` names a piece (for a tag, its manifest). The
+second part is a ZIP archive, the `Annex`. Each piece is saved there as a file (an "item") whose name is
+BACKUP_ITEM_PREFIX plus the digest.
 """
 
 from collections.abc import Iterator

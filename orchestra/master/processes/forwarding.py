@@ -1,13 +1,13 @@
 """Forwards gRPC calls for the control plane to its process, in a master that runs as several processes.
 
-A master is a server of the cluster, and an agent is a node's daemon, like the kubelet. A master with several
-processes starts as one, the parent, which keeps the store. It later starts one child for the control plane
-(here: the scheduler, the controllers and the agents' connections), and further children that serve the API.
+A master is a server of the cluster, and an agent is a node's daemon, like the kubelet. A master's first
+process, the parent, keeps the store. It may later start child processes: one for the control plane (here: the
+scheduler, the controllers and the agents' connections), and others that serve the API.
 
-Agents and other masters normally connect straight to the process with the control plane. Those that run an
-older version of Orchestra, and those that connected before the children started, arrive at the parent or at
-an API child instead. `parent.py` and `child.py` install a `ControlPlaneForwarder` in the API server of these
-processes.
+The parent accepts all connections, and normally hands those of agents and of other masters to the control
+plane's process. But those from an older version of Orchestra, and those opened before the children started,
+are served by the parent or by an API child. `parent.py` and `child.py` install a `ControlPlaneForwarder` in
+the API server of these processes.
 """
 
 import asyncio
@@ -35,8 +35,8 @@ _RETRY_MS: Final = 100
 class ControlPlaneForwarder:
     """Chooses the handler of each call: the local handler, or a proxy to the control plane's process.
 
-    A forwarded call impersonates the client. If the client ends its stream normally or cancels it, the same
-    is done to the forwarded stream, so that the control plane can tell the two apart.
+    A forwarded call impersonates the client. If the client finishes sending, the forwarded call is
+    half-closed. If the client cancels, the forwarded call is cancelled.
 
     `address` returns the address at which the control plane accepts calls, or "" while it does not run.
     `tls` returns the current TLS settings for calls to an address, or None for plain text.
@@ -51,7 +51,7 @@ class ControlPlaneForwarder:
 
     def __call__(self, method: Method, context: Context) -> Callable[[Any, Context], Awaitable[Any]]:
         """Returns the handler for a call. Calls of agents, and calls from other masters, are forwarded."""
-        # A master sets FORWARDED_BY when it passes a call on to the master that runs the controllers.
+        # Another master adds the metadata key FORWARDED_BY to a call that it forwards to this control plane.
         if method.path.startswith(_AGENTS_PATH_PREFIX) or FORWARDED_BY in dict(context.invocation_metadata()):
             return partial(self._forward, method)
         return method.handler
@@ -75,7 +75,7 @@ class ControlPlaneForwarder:
             "metadata": (*metadata, *impersonation_metadata(user.name, user.groups)),
         }
         # On the wire, a unary request or response is a stream of one message. So this serves unary calls too.
-        call = channel.stream_stream(method.path, _encoded)(**options)
+        call = channel.stream_stream(method.path, request_serializer=_encoded)(**options)
         sending = asyncio.ensure_future(
             _send(request if method.streams_requests else _stream_of_one(request), call)
         )
@@ -106,7 +106,8 @@ async def _stream_of_one(request: object) -> AsyncIterator[object]:
 
 
 async def _send(requests: AsyncIterator[object], call: Call) -> None:
-    # If either stream breaks, `_forward` notices that too: its read fails, or its task is cancelled.
+    # A CallError can be ignored here. If `call` fails, `_forward` gets the error when it reads the responses.
+    # If the client's call fails, the task of `_forward` is cancelled.
     with contextlib.suppress(CallError):
         async for request in requests:
             await call.write(request)

@@ -80,7 +80,7 @@ REVIEW_DOCS: Mapping[str, Mapping[str, str]] = {
     "SelfSubjectAccessReviewSpec": {"": "A request of the caller.", **_REQUEST_ATTRIBUTES},
     "ResourceAttributes": {
         "": "A request about a resource.",
-        # A node may list pods only with a selector that sets spec.nodeName to its own name.
+        # The node authorizer lets a node's kubelet list pods only with the selector spec.nodeName=<its node>.
         "fieldSelector": "The request's field selector. It matters for a node that lists its pods.",
         "group": "The resource's API group, or * for all.",
         "labelSelector": "The request's label selector. Authorization ignores it.",
@@ -116,7 +116,8 @@ REVIEW_DOCS: Mapping[str, Mapping[str, str]] = {
     "SubjectRulesReviewStatus": {
         "": "The rules of the caller's roles.",
         "evaluationError": "Why some rules could not be listed.",
-        # A node's permissions follow from the pods that run on it, so RBAC rules cannot list them.
+        # "A node" is a kubelet's identity. Its permissions come from the node authorizer, not from RBAC
+        # rules.
         "incomplete": "Whether the caller may have more permissions than the rules show, as a node does.",
         "nonResourceRules": "The rules for non-resource URLs.",
         "resourceRules": "The rules for API resources.",

@@ -30,8 +30,8 @@ def amounts_of(quantities: Mapping[str, meta.Quantity]) -> dict[str, int]:
 def pod_amounts(spec: core.PodSpec, section: RequestsOrLimits = "requests") -> dict[str, int]:
     """Returns the pod's effective requests or limits: the containers' peak total, plus the pod's overhead.
 
-    Pod-level resources (spec.resources) take precedence over that total. For limits, prefer `pod_limits`,
-    which leaves out the resources that some container may use without limit.
+    Pod-level resources (spec.resources) take precedence over that total. A container without a limit counts
+    as 0 here. `pod_limits` leaves such a resource out instead, unless it has a pod-level limit.
     """
     total = containers_amounts(spec, section)
     if not spec.overhead and not spec.HasField("resources"):
@@ -45,11 +45,11 @@ def pod_amounts(spec: core.PodSpec, section: RequestsOrLimits = "requests") -> d
 
 def containers_amounts(spec: core.PodSpec, section: RequestsOrLimits = "requests") -> dict[str, int]:
     """Returns for each resource the largest total of the containers that run at the same time."""
-    # The total of the sidecars started so far, and finally of the regular containers too.
+    # The total of the sidecars started so far. The second loop adds the regular containers.
     running: dict[str, int] = {}
     # The largest total during initialization, when one init container runs beside the earlier sidecars.
     init_peak: dict[str, int] = {}
-    # A slice is much faster to iterate than the repeated field itself.
+    # `[:]` copies a repeated protobuf field into a list, which is much faster to iterate.
     for container in spec.initContainers[:]:
         concurrent = running if container.restartPolicy == "Always" else running.copy()
         _add(concurrent, getattr(container.resources, section))

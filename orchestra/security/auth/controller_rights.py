@@ -1,9 +1,9 @@
 """The permissions of Kubernetes' built-in controllers, for the CEL variable `authorizer`.
 
-Orchestra's controllers write under the user names of Kubernetes' controllers, but bypass authorization, so
-the cluster stores no roles for them. An admission policy or a webhook's match condition may still ask what
-such a user may do. `access/admission/validating_policies.py` answers from the table below. The table grants
-nothing to API requests, even with the token of a ServiceAccount that has a controller's name.
+Orchestra's controllers bypass authorization, so the cluster stores no roles for them. Admission still sees
+their writes under the user names of Kubernetes' controllers. So an admission policy or a webhook's match
+condition may ask what such a user may do, and the table below gives the answer. It is never used to authorize
+API requests, so the token of a ServiceAccount with a controller's name gains nothing from it.
 """
 
 from collections.abc import Mapping
@@ -17,9 +17,9 @@ _ALL: Final = f"{_READ} create delete patch update"
 _PODS: Final = {"pods": "create delete list patch watch"}
 
 
-def _reconciler_rights(resource: str, verbs: str = "update") -> dict[str, str]:
+def _reconciler_rights(resource: str, write_verbs: str = "update") -> dict[str, str]:
     """Returns the permissions of a controller on the resource that it reconciles."""
-    return {resource: f"{_READ} {verbs}", f"{resource}/status {resource}/finalizers": "update"}
+    return {resource: f"{_READ} {write_verbs}", f"{resource}/status {resource}/finalizers": "update"}
 
 
 # Maps a controller's ServiceAccount to {resources: verbs}, where both are lists separated by spaces. A
@@ -39,7 +39,7 @@ _RIGHTS_BY_CONTROLLER: Final[Mapping[str, Mapping[str, str]]] = {
         "pods": "delete list watch",
     },
     "daemon-set-controller": {
-        **_reconciler_rights("daemonsets.apps", ""),
+        **_reconciler_rights("daemonsets.apps", write_verbs=""),
         **_PODS,
         "controllerrevisions.apps": _ALL,
         "nodes": "list watch",
@@ -68,7 +68,7 @@ _RIGHTS_BY_CONTROLLER: Final[Mapping[str, Mapping[str, str]]] = {
         "*/scale": "get update",
         "pods pods.metrics.k8s.io": "list watch",
     },
-    "job-controller": {**_reconciler_rights("jobs.batch", "patch update"), **_PODS},
+    "job-controller": {**_reconciler_rights("jobs.batch", write_verbs="patch update"), **_PODS},
     "namespace-controller": {
         "*": f"{_READ} delete deletecollection",
         "namespaces/finalize namespaces/status": "update",
@@ -88,7 +88,7 @@ _RIGHTS_BY_CONTROLLER: Final[Mapping[str, Mapping[str, str]]] = {
     "service-account-controller": {"serviceaccounts": "create"},
     "service-controller": {"services": _READ, "services/status": "patch update", "nodes": "list watch"},
     "statefulset-controller": {
-        **_reconciler_rights("statefulsets.apps", ""),
+        **_reconciler_rights("statefulsets.apps", write_verbs=""),
         "controllerrevisions.apps pods": _ALL,
         "persistentvolumeclaims": f"{_READ} create delete update",
         "pods/finalizers": "update",

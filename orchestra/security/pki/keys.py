@@ -17,8 +17,7 @@ from orchestra.base.errors import BadRequest
 _CURVE: Final = ec.SECP256R1()
 _PUBLIC_KEY_BYTES: Final = 33
 _SUITE: Final = hpke.Suite(hpke.KEM.P256, hpke.KDF.HKDF_SHA256, hpke.AEAD.AES_256_GCM)
-# HPKE's `info`, a label that must be the same for encrypting and decrypting. `wrap` mainly encrypts the
-# cluster's secret keys (its "keyring") with the public key of each master (control plane server).
+# HPKE's `info`, an arbitrary label that must be the same in `wrap` and `unwrap`.
 _PURPOSE: Final = b"orchestra keyring"
 
 
@@ -28,7 +27,7 @@ def new_key() -> bytes:
 
 
 def derived_key(secret: str, salt: str) -> bytes:
-    """Derives a private key from a shared secret. It is deliberately slow, to resist guessing."""
+    """Derives a private key from a secret such as a token. It is deliberately slow, to resist guessing."""
     seed = hashlib.scrypt(
         secret.encode(errors="surrogateescape"), salt=salt.encode(), n=1 << 14, r=8, p=1, dklen=31
     )
@@ -52,7 +51,10 @@ def key_id(public_key: bytes) -> str:
 
 
 def wrap(data: bytes, public_key: bytes) -> bytes:
-    """Encrypts data for the holder of a key, with HPKE (RFC 9180). Raises: BadRequest."""
+    """Encrypts data for the holder of a key, with HPKE (RFC 9180). Raises: BadRequest.
+
+    For example, the cluster's secret keys are encrypted this way for each master (control plane server).
+    """
     return _SUITE.encrypt(data, load_public_key(public_key), info=_PURPOSE)
 
 
@@ -68,7 +70,7 @@ def unwrap(wrapped: bytes, private_key: bytes) -> bytes:
 def load_private(private_key: bytes) -> ec.EllipticCurvePrivateKey:
     """Parses an elliptic-curve private key from PEM. Raises: BadRequest."""
     try:
-        key = serialization.load_pem_private_key(private_key, None)
+        key = serialization.load_pem_private_key(private_key, password=None)
     except (ValueError, TypeError, UnsupportedAlgorithm):
         raise BadRequest("the private key is damaged") from None
     if not isinstance(key, ec.EllipticCurvePrivateKey):

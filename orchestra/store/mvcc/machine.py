@@ -47,12 +47,12 @@ from orchestra.store.mvcc.revision_index import RevisionIndex
 from orchestra.store.mvcc.selection import build_range_result
 
 FIRST_REVISION = 1
-# A shorter TTL is raised to this. etcd's minimum is one and a half election timeouts, rounded up to seconds.
+# A shorter TTL is raised to this.
 MIN_LEASE_TTL_SECONDS = 1
 
 # About how many events one step of `dismantle` frees.
 _DISMANTLE_EVENTS = 500
-# Indexed by CompareResult and by CompareTarget.
+# Indexed by the enum values of a comparison's `result` (EQUAL, GREATER, LESS, NOT_EQUAL) and `target`.
 _RESULTS = (eq, gt, lt, ne)
 _TARGETS = tuple(map(attrgetter, ("version", "create_revision", "mod_revision", "value", "lease")))
 _PUT = EventType.PUT
@@ -175,13 +175,13 @@ class KvStateMachine:
         kvs: Iterable[KeyValue]
         is_past = 0 < revision < current_revision
         if is_past:
-            # A read at an older revision starts from the current keys, and looks up in `_revision_index` what
-            # has changed since. So the index also needs the running transaction's writes.
+            # A read at an older revision takes the current keys, and reverts the later changes that
+            # `_revision_index` lists. So that index must also list the running transaction's writes.
             self._flush_events()
         if not range_end:
             found = self._current.get(key)
             if is_past:
-                found = self._revision_index.version_at(key, revision, found)
+                found = self._revision_index.version_at(key, revision, current=found)
             kvs, count = ((found,), 1) if found else ((), 0)
         else:
             kvs = self._current.scan(key, range_end)
@@ -219,7 +219,8 @@ class KvStateMachine:
         previous = self._put(put, new_revision)
         self._flush_events()
         self.revision = new_revision
-        return TxnResult(new_revision, True, [PutResult(new_revision, previous if put.prev_kv else None)])
+        response = PutResult(new_revision, previous if put.prev_kv else None)
+        return TxnResult(new_revision, succeeded=True, responses=[response])
 
     def _flush_events(self) -> None:
         """Moves the current command's events to the history."""
@@ -322,7 +323,7 @@ class KvStateMachine:
         lease = put.lease
         previous = self._current.get(key)
         if previous is None:
-            kv = KeyValue(key, value, new_revision, new_revision, 1, lease)
+            kv = KeyValue(key, value, new_revision, new_revision, 1, lease)  # A new key has version 1.
         else:
             # Share one bytes object among all revisions of a key.
             key = previous.key
@@ -349,7 +350,8 @@ class KvStateMachine:
         assert deleted is not None
         if deleted.lease:
             self.leases[deleted.lease].keys.discard(key)
-        self._pending_events.append(Event(_DELETE, KeyValue(deleted.key, b"", 0, new_revision, 0), deleted))
+        tombstone = KeyValue(deleted.key, b"", create_revision=0, mod_revision=new_revision, version=0)
+        self._pending_events.append(Event(_DELETE, tombstone, deleted))
         return deleted
 
     def _grant(self, index: int, command: LeaseGrant) -> Lease:
@@ -383,7 +385,8 @@ class KvStateMachine:
             raise Compacted(self.compact_revision)
         if revision > self.revision:
             raise FutureRevision(revision, self.revision)
-        self._revision_index.drop(self.history.after(self.compact_revision, revision), revision)
+        compacted_events = self.history.after(self.compact_revision, until=revision)
+        self._revision_index.drop(compacted_events, revision)
         self.compact_revision = revision
         self.history.compact(revision)
 
@@ -393,14 +396,14 @@ class KvStateMachine:
         Each iteration frees a little, so that the caller can yield to the event loop in between.
         """
         while len(self.history):
-            # Drop the oldest _DISMANTLE_EVENTS events or so: `revision_of` takes an index into the history.
-            revision = self.history.revision_of(_DISMANTLE_EVENTS)
-            self._revision_index.drop(self.history.after(self.compact_revision, revision), revision)
+            # Drop the oldest events, up to and including the revision of the one at this list position.
+            revision = self.history.revision_of(position=_DISMANTLE_EVENTS)
+            self._revision_index.drop(self.history.after(self.compact_revision, until=revision), revision)
             self.compact_revision = revision
             self.history.compact(revision + 1)
             yield
         keys, self._current = self._current, KeyIndex()
-        # Each step of `drain` frees one leaf of the index.
+        # Each step of `drain` frees a small batch of keys.
         for _ in keys.drain():
             yield
 
@@ -433,7 +436,8 @@ class KvStateMachine:
 
     def attach_leases(self) -> None:
         """Rebuilds each lease's set of keys after a snapshot has been loaded. Raises: ValueError."""
-        for kv in self._current.scan(b"", b"\0"):
+        # As in etcd, this range means all keys.
+        for kv in self._current.scan(b"", range_end=b"\0"):
             if kv.lease:
                 if kv.lease not in self.leases:
                     raise ValueError(f"a key has the lease {kv.lease:x}, which is missing")

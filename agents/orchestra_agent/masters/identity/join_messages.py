@@ -11,13 +11,13 @@ class JoinArguments(NamedTuple):
     data_dir: str
     # The name of the node.
     name: str
-    # HOST:PORT of the master to call.
+    # HOST:PORT of the master (control plane server) to call.
     master: str
     # The text of --join: a token and the public key of the cluster's certificate authority. With "", the
     # subprocess calls without TLS or a token, which only a master on the same machine accepts.
     join_string: str
-    # The public id of the join token, or the masters' addresses if there is no token. The subprocess stores
-    # it, so that the agent can tell later that it was given another token, with which it may join again.
+    # The public id of the join token, or the masters' addresses if there is no token. The subprocess saves it
+    # in `data_dir`. After a restart, the agent compares it with its settings to detect a new token.
     joined_by: str
     # If true, the master must run on this machine, as root or as the agent's user.
     only_own_master: bool

@@ -23,15 +23,15 @@ from orchestra.aio.rpc.contract import RequestOrigin
 from orchestra.aio.rpc.http2.sockets import has_unread, is_acknowledged
 from orchestra.aio.rpc.limits import Keepalive
 
-# After writing a message of this size, a handler yields to the event loop, so that the output is flushed.
+# After sending a message of this size, the server yields to the event loop, so that `flush` can run.
 LARGE_WRITE_BYTES: Final = 1 << 18
 # The payload of keep-alive pings, which may be any 8 bytes.
 _PING: Final = b"orchstra"
 # The extra wait after a ping has timed out. If this process was blocked, the response may be unread in the
 # socket.
 _GRACE_SECONDS: Final = 0.05
-# If the keep-alive timer fires this late, this process was blocked. The peer is then not blamed for an
-# incomplete frame, whose rest may be unread in the socket.
+# If the keep-alive timer fires this late, this process was blocked. `_check_alive` then skips the timeout for
+# partly received frames, because the rest of the frame may be waiting in the socket.
 _STALL_SECONDS: Final = 1.0
 # How long a closing connection waits for the peer to read the remaining output.
 LINGER_SECONDS: Final = 5.0
@@ -70,9 +70,9 @@ class BaseConnection(asyncio.Protocol):
         self, *, client: bool, limits: Http2Limits, keepalive: Keepalive, memory: MemoryBudget | None = None
     ) -> None:
         """`memory` limits the bytes that all connections of a server buffer together."""
-        # Only node daemons and control-plane servers ping even while no call is open (`without_calls`). Any
-        # other client may block its event loop, as in `orchestra logs | less`, and then cannot answer pings.
-        # With `may_stall`, it sends a custom HTTP/2 setting that asks the server to tolerate this.
+        # A client such as `orchestra logs | less` may block its event loop, and then cannot answer pings.
+        # `may_stall` sends a custom HTTP/2 setting that asks the server not to disconnect it for that.
+        # Clients that ping even while no call is open (`without_calls`) are daemons, and do not ask for this.
         may_stall = client and not keepalive.without_calls
         self.http2 = Http2Connection(client=client, limits=limits, memory=memory, may_stall=may_stall)
         self.sender = self.http2.sender
@@ -94,12 +94,12 @@ class BaseConnection(asyncio.Protocol):
         self._overdue = False
         self._timer: asyncio.TimerHandle | None = None
         # Received data that is not parsed yet, each chunk with the offset at which to continue. None if there
-        # is none. Reading is paused meanwhile, so it holds about one read.
+        # is none. While some is left, the transport's reading is paused, so that the backlog stays small.
         self._backlog: deque[tuple[bytes, int]] | None = None
 
     @property
     def keepalive(self) -> Keepalive:
-        """The keep-alive settings in effect. Other code can override them by setting `origin.keepalive`."""
+        """The keep-alive settings in effect. On a server, an RPC handler may set `origin.keepalive`."""
         return self.origin.keepalive or self._keepalive
 
     @property
@@ -137,7 +137,8 @@ class BaseConnection(asyncio.Protocol):
     def _parse_backlog(self, backlog: deque[tuple[bytes, int]], is_paused: bool) -> None:
         """Parses the backlog for one time slice.
 
-        If some is left, pauses reading and continues in the next iteration.
+        If some is left, pauses reading and continues in the next event loop iteration. `is_paused` says that
+        an earlier call has paused reading.
         """
         until = perf_counter() + _READ_BUDGET_SECONDS
         while self.transport is not None:
@@ -223,7 +224,7 @@ class BaseConnection(asyncio.Protocol):
         if self._timer is not None:
             self._timer.cancel()
         self.on_disconnected(why)
-        self.sender.discard()
+        self.sender.discard()  # Closes all streams, and frees their queued data.
 
     def _check_alive(self) -> None:
         """Pings a silent peer, and disconnects one that does not answer or leaves a frame unfinished."""
@@ -236,8 +237,8 @@ class BaseConnection(asyncio.Protocol):
         keepalive = self.keepalive
         interval = keepalive.interval_ms / 1000
         timeout = keepalive.timeout_ms / 1000
-        # If this side's settings allow it or the peer has asked for it, a peer that does not answer pings
-        # stays connected as long as its kernel acknowledges TCP segments (`is_acknowledged`).
+        # Whether a peer that does not answer pings stays connected while its kernel acknowledges TCP segments
+        # (`is_acknowledged`). `peer_may_stall` means that the peer has set `may_stall` (see `__init__`).
         may_pause = keepalive.allows_pauses or self.http2.control.peer_may_stall
         # The seconds until the next check.
         wait = interval - (now - self._last_received_at)

@@ -1,10 +1,10 @@
 """Builds the Welcome messages, which give an agent the masters' addresses and its heartbeat interval.
 
-Each node's agent keeps a *session*, a gRPC stream, with the leader (the master that runs the controllers).
-The leader sends the first Welcome when it accepts the session. After each heartbeat, the agent gets another
-if the content has changed. The *pace* is the set of intervals for heartbeats and HTTP/2 keep-alive pings that
-suits the cluster's size (see `heartbeat_intervals.py`). In a *large* cluster, agents connect to any master,
-which relays their sessions to the leader.
+Each node's agent (like the kubelet) keeps a *session*, a gRPC stream, with the leader: the master (control
+plane server) that runs the controllers. The leader sends the first Welcome when it accepts the session. After
+each heartbeat, the agent gets another if the content has changed. The *pace* is the set of intervals for
+heartbeats and HTTP/2 keep-alive pings that suits the cluster's size (see `heartbeat_intervals.py`). In a
+*large* cluster, agents connect to any master, which relays their sessions to the leader.
 """
 
 from collections.abc import Callable, Sequence
@@ -25,8 +25,8 @@ class WelcomeSender:
     Args:
         master: this master's name.
         masters: returns the API addresses of all masters.
-        lease_ms: the duration of a node's lease, which heartbeats renew. When it expires, the agent stops the
-            pods that must not run at the same time as their replacements, such as those of a StatefulSet.
+        lease_ms: how long a node may keep running pods such as those of StatefulSets without an answered
+            heartbeat. Unlike a kubelet, the agent then kills them, so that replacements can start safely.
         nodes: returns the number of nodes in the cluster.
         large_nodes: the number of nodes above which the cluster is large.
         liveness: the connection states of all nodes, from which controllers tell that a node is down.
@@ -52,11 +52,11 @@ class WelcomeSender:
     def pace(self) -> Pace:
         """Returns the pace for the cluster's current size, and passes a changed pace on to `Liveness`."""
         nodes = self._nodes()
-        pace = pace_of(nodes, self._pace, self._large_nodes)
+        pace = pace_of(nodes, previous=self._pace, large_nodes=self._large_nodes)
         if pace is not self._pace:
             self._pace = pace
-            # With longer intervals, an agent notices later that its master is gone. The slack is this extra
-            # delay, which is added to the timeouts for an agent to reconnect.
+            # `slack_ms` is how much later than in a small cluster an agent notices that its master is gone.
+            # Agents get that much more time to reconnect before their nodes count as down.
             self._liveness.slack_ns = pace.slack_ms * NS_PER_MS
             log.info(
                 "the cluster's size sets the pace of agents", nodes=nodes, heartbeat_ms=pace.heartbeat_ms,
@@ -79,21 +79,20 @@ class WelcomeSender:
         refused = agent.Refused(reason=why, masters=self._masters(), pace=pace.message())
         return agent.MasterMessage(refused=refused)
 
-    def first_welcome(self, session: AgentSession, *, takes_receipt: bool) -> agent.MasterMessage:
+    def first_welcome(self, session: AgentSession, *, is_receipt_accepted: bool) -> agent.MasterMessage:
         """Returns the Welcome that accepts an agent.
 
-        A reconnecting agent may send a *receipt*, a digest of its pods' resource versions (`receipts.py`).
-        `takes_receipt` means that the digest matches the leader's versions of these pods. The agent then need
-        not report their statuses again.
+        A reconnecting agent may send a *receipt*, a digest of its pods' resource versions. The leader accepts
+        it if it has the same versions of these pods. The agent then need not report their statuses again.
         """
         message = self._welcome(session, tuple(self._masters()), self._pace_for(session))
         welcome = message.welcome
         welcome.master = self._master
         welcome.lease_ms = self._lease_ms
-        # This master supports the Attend call. When an agent has died, the process that runs the node's
-        # containers makes that call, to report that the pods still run (see `health/crash_detection.py`).
+        # `attends` announces that this master implements the RPC named Attend. If an agent crashes, another
+        # process on its node calls that RPC to report that the pods still run.
         welcome.attends = True
-        welcome.takes_receipt = takes_receipt
+        welcome.takes_receipt = is_receipt_accepted
         return message
 
     def send_if_changed(self, session: AgentSession) -> None:

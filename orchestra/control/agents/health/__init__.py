@@ -1,12 +1,13 @@
 """Tracks the health of the connections between agents and masters.
 
-An *agent* is a node's daemon, like the kubelet, and a *master* is a control plane server. Each node has a
-*lease* from the masters. If it expires, the node kills the pods of which two copies must never run at once,
-such as those of StatefulSets, so that their replacements can safely start on other nodes.
+An *agent* is a node's daemon, like the kubelet, and a *master* is a control plane server. Unlike in
+Kubernetes, a node's *lease* is not a Lease object, but a deadline that the masters extend at each heartbeat.
+If it passes, the agent kills the pods of StatefulSets and others that must not run at the same time as their
+replacements. The replacements can then safely start on other nodes.
 
-`leases` renews a node's lease with each heartbeat, and `lease_extension` lengthens the leases in a large
-cluster. `crash_detection` distinguishes a crashed agent, whose pods still run, from a lost machine.
-`master_reachability` records which masters the nodes cannot reach.
+`leases` renews the leases. `lease_extension` makes them last longer in a large cluster, where agents need
+more time to reconnect after a master fails. `crash_detection` distinguishes a crashed agent, whose pods still
+run, from a lost machine. `master_reachability` records which masters the nodes cannot reach.
 
 What happens to a lost node is decided in `control/controllers/node`.
 """

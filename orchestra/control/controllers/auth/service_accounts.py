@@ -22,7 +22,7 @@ class ServiceAccountsReconciler:
     """Creates missing `default` ServiceAccounts. The keys in its work queue are the names of namespaces."""
 
     def __init__(self, context: ControllerContext) -> None:
-        # `context.objects` is the store of API objects. Its random generator adds jitter to the retry delays.
+        # The random generator adds jitter to the queue's retry delays.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self._namespaces = context.informers.of(NAMESPACE)
@@ -44,6 +44,7 @@ class ServiceAccountsReconciler:
 
     async def reconcile(self, key: str) -> ReconcileResult:
         """Creates the namespace's default ServiceAccount if it is missing. DONE asks for no requeue."""
-        if self._namespaces.get("", key) is not None and self._accounts.get(key, DEFAULT) is None:
+        namespace = self._namespaces.get(namespace="", name=key)
+        if namespace is not None and self._accounts.get(namespace=key, name=DEFAULT) is None:
             await create_default_account(self._objects, key)
         return DONE

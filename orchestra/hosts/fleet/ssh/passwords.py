@@ -2,7 +2,7 @@
 
 `orchestra fleet` installs and manages Orchestra on remote hosts over SSH. Most hosts usually share one
 password, so the user should have to type it only once, even if some hosts differ or the first attempt has a
-typo. Passwords are kept only in memory. `shell.py` is the caller.
+typo. Passwords are kept only in memory.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ class SudoPasswords:
     def __init__(self, ask: Callable[[str], str]) -> None:
         self._ask = ask
         self._lock = asyncio.Lock()
-        # The password that each host tries first. Until a host accepts one, it is the latest answer.
+        # The password that each host tries first. While no host has accepted any, it is the last one typed.
         self._common: str | None = None
         # The user's first answer, which is the most likely one to suit most hosts.
         self._first: str | None = None
@@ -34,7 +34,7 @@ class SudoPasswords:
         It asks the user only if neither `_common` nor `_first` is a password that the host has yet to try.
         """
         async with self._lock:
-            # The first answer may be right for all hosts but the one that happened to try it first.
+            # Try `_first` even if another host has refused it: that host may be the only one that differs.
             for known in (self._common, self._first):
                 if known is not None and known not in refused:
                     return known
@@ -52,8 +52,7 @@ class SudoPasswords:
     def record_accepted(self, password: str) -> None:
         """Records that a host has accepted a password.
 
-        From now on, hosts first try the user's first answer if any host has accepted it, and otherwise the
-        first password that has worked.
+        It becomes `_common` if it is the first password to be accepted, or if it is `_first`.
         """
         if not self._is_any_accepted or password == self._first:
             self._common = password

@@ -4,15 +4,14 @@ The Raft log, snapshots and etcd's API therefore never contain their plain text.
 resources that `orchestra cluster encrypt` has added. The master's `ObjectStore` uses this wrapper.
 
 An encrypted value consists of `_MARKER`, the number of the encryption key in two bytes, and the ciphertext.
-So a master can decrypt a value even before it learns that the resource is encrypted. The encryption keys are
-the list `secret_keys` in the cluster's keyring, and new values use the newest one. `seal` and `unseal`
-encrypt and decrypt, with the store key as associated data. `Trust` is the cluster's record of its security
-settings, and `Trust.encrypted` lists the resources that are encrypted in addition to Secrets.
+So reads recognize it by `_MARKER`, whatever its resource is. The encryption keys are the list `secret_keys`
+in the cluster's keyring, and new values use the newest one. `seal` and `unseal` encrypt and decrypt, with the
+store key as associated data.
 
-`MasterKeys` holds the newest `Trust` and keyring that this master has seen. `Trust.version` grows with each
-change. `Trust.stage` is the step that `orchestra cluster secure` has reached in securing a running cluster:
-OPEN (no security), PREPARING (masters get the keyring), MOVING (encryption is on), and SECURE (callers also
-need credentials).
+`Trust` is the cluster's record of its security settings, and `MasterKeys` holds the newest `Trust` and
+keyring that this master (control plane server) has seen. `Trust.version` grows with each change.
+`Trust.encrypted` lists the resources that are encrypted in addition to Secrets. `Trust.stage` is an ordered
+enum of the steps in which a cluster turns security on. Writes are encrypted from the stage named MOVING on.
 """
 
 import asyncio
@@ -67,8 +66,8 @@ def decrypt_value(kv: KeyValue, key: bytes) -> bytes:
 
 
 def is_plaintext_object(value: bytes) -> bool:
-    """Whether a value is an unencrypted API object. Values that other programs store are never rewritten."""
-    # This is the protobuf tag of field 1, `metadata`.
+    """Whether a value is an unencrypted API object, as opposed to ciphertext or any other data."""
+    # A serialized API object begins with the protobuf tag of its field 1, `metadata`.
     return value.startswith(b"\x0a")
 
 
@@ -79,8 +78,8 @@ def _has_encrypted(kvs: Sequence[KeyValue]) -> bool:
 class EncryptedStore:
     """A `Store` that encrypts.
 
-    It supports only the ObjectStore's transactions, which write only in their `success` branch, and do not
-    both read and write in one branch.
+    It supports only transactions like those of the ObjectStore: all puts are in the `success` branch, and no
+    branch has both reads and writes.
     """
 
     def __init__(self, store: Store, keys: MasterKeys) -> None:
@@ -117,7 +116,7 @@ class EncryptedStore:
         result = await self._store.range(request)
         for first in range(0, len(result.kvs), _STEP_KEYS):
             if first:
-                # Lets other tasks run if this event loop iteration has used up its time for API responses.
+                # Yields to the event loop if tasks that build API responses have used up their time slice.
                 await yield_if_due(for_response=True)
             if _has_encrypted(result.kvs[first : first + _STEP_KEYS]):
                 return await self._decrypt_all(result)
@@ -146,7 +145,7 @@ class EncryptedStore:
         return _DecryptingWatch(watch, self) if key.startswith(_OBJECT_PREFIX) else watch
 
     async def _key(self, number: int) -> bytes:
-        """Returns an encryption key, and waits briefly if this master has not received it yet."""
+        """Returns an encryption key. Waits up to WAIT_SECONDS if this master has not received it yet."""
         keys = self._keys
         try:
             async with asyncio.timeout(WAIT_SECONDS):

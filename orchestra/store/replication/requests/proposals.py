@@ -1,8 +1,9 @@
 """Proposals: the writes on their way into Raft's log, each applied exactly once across changes of leader.
 
 A command (an encoded write) is sent to the leader of one term, and resent only to that leader, under the same
-sequence number. Once an entry of a later term is applied, the command has either been applied too or is
-permanently lost. Only then is it sent to the new leader. Callers notice only a delay, up to their timeout.
+sequence number. Raft applies entries in the order of their terms. So a command that is still unapplied when
+an entry of a later term is applied will never be. Only then is it sent to the new leader. Callers notice only
+a delay, up to their timeout.
 
 `ReplicatedLog`, through which the key-value store writes, adds commands to the `ProposalQueue`. The Raft
 loop, or "driver", calls `ProposalForwarder` to move them into the leader's log. A "member" is a master in the
@@ -32,8 +33,8 @@ MAX_WAITING_BYTES = 64 * 1024 * 1024
 # These limit one batch, which is applied without yielding to the event loop. That takes a few milliseconds.
 BATCH_COMMANDS = 128
 BATCH_BYTES = 512 * 1024
-# Each incarnation begins its sequence numbers at a random number of this many bits, so a restarted member is
-# very unlikely to reuse one. A sequence number has 64 bits, which leaves room for 2^63 proposals.
+# An incarnation is identified by a random number of this many bits, and its 64-bit sequence numbers count up
+# from there. So a restarted member is very unlikely to reuse a sequence number.
 INCARNATION_BITS = 63
 
 _POLL_SECONDS = 0.005
@@ -62,9 +63,9 @@ class PendingProposal:
     decoded: Command | None
     # The event loop's time at which it fails unless it has been applied.
     deadline: float
-    # If True, only this member may append it, as the leader of the current term. It is never sent to a later
-    # leader, under which it may be wrong. For example, a command that revokes an expired etcd lease is wrong
-    # once a later leader has renewed that lease.
+    # If True, only this member may append it, and only in its current term as leader. After a change of
+    # leader it fails instead of being retried. This is for decisions that may be outdated by then, such as
+    # "this etcd lease has expired": the next leader may have renewed the lease.
     once: bool
     # The term of the leader (perhaps this member) that it was sent to, or 0 while it is unsent.
     term: int = 0
@@ -93,9 +94,11 @@ class ProposalQueue:
     """
 
     def __init__(self, own_id: int, incarnation: int, timeout_seconds: float, resend_seconds: float) -> None:
-        """Creates an empty queue. `incarnation` is a random number that is new at each start."""
-        # `resend_soon` sets a proposal's `sent_at` this far into the past, so that it is resent after a fifth
-        # of `resend_seconds`.
+        """Creates an empty queue. `incarnation` is a random number that is new at each start.
+
+        A forwarded proposal that is not applied is resent when its `sent_at` is `resend_seconds` old.
+        """
+        # `resend_soon` makes `sent_at` at least this old, which leaves at most 20% of the wait for a resend.
         self._backdate_seconds = resend_seconds * 0.8
         self._own_id = own_id
         self._incarnation = incarnation
@@ -268,13 +271,16 @@ class ProposalQueue:
             )
 
     def fail_discarded(self, sequences: Sequence[int], error: BaseException) -> None:
-        """Fails proposals whose entries were removed from the log before any other member had them."""
+        """Fails proposals whose entries could not be written to disk, and were never replicated."""
         for sequence in sequences:
             if (proposal := self.pop(sequence)) is not None:
                 proposal.fail(error)
 
     def set_leading(self, leads: bool) -> None:
-        """Records a new term, or a gain or loss of the leadership. Unsent `once` proposals fail."""
+        """Records whether this member leads, and fails the unsent `once` proposals.
+
+        It is called whenever the term changes, or this member gains or loses the leadership.
+        """
         self._is_leader = leads
         for proposal in [each for each in self._unsent if each.once]:
             self._unsent.remove(proposal)
@@ -427,8 +433,8 @@ class ProposalForwarder:
                 for proposal in batch:
                     proposal.term = term
         elif core.leader and self._applied_term() == core.term:
-            # A member that has applied no entry of this term does not send. It may have to catch up from a
-            # snapshot, which would not show whether its proposals were applied.
+            # A follower sends only once it has applied an entry of the current term. Before that it may still
+            # need a snapshot from the leader, and installing one fails all sent proposals.
             while batch := proposals.take_batch():
                 self._send((proposals.mark_sent(batch, core.leader, core.term),))
 
@@ -472,8 +478,8 @@ class ProposalForwarder:
     def _is_supported(self, propose: Propose, position: int) -> bool:
         """Returns whether this version of Orchestra can apply a command of the message.
 
-        An unknown command in the log would permanently stop every member of this version. So such a proposal
-        from a newer member is dropped and times out, until a newer member leads.
+        In a rolling upgrade, a member with a newer version may propose a command that this one cannot decode.
+        In the log, it would permanently stop every member of this version. So it is dropped, and times out.
         """
         try:
             check_decodable(propose.commands[position])
