@@ -36,7 +36,7 @@ class MasterHandler:
 
     def __init__(self, parts: AgentParts) -> None:
         self._parts = parts
-        # Decompresses the updates that are the same for every agent: Services, EndpointSlices and pod CIDRs.
+        # The master sends Services, EndpointSlices and pod CIDRs in a compressed form. This decodes them.
         self._shared = SharedUpdateDecoder()
 
     def register(self) -> wire.Register:
@@ -47,8 +47,8 @@ class MasterHandler:
         parts.scale_to_zero.start_session()
         # `instance` identifies this run of the agent, and `reports()` has the current status of each pod.
         register = parts.status.register(parts.instance, parts.registry.reports())
-        # The bookmark identifies the state of the Services and EndpointSlices that this node already has, so
-        # that the master can skip them.
+        # A bookmark is an opaque value from the master, like a resourceVersion. Sending back the last one
+        # lets the master send only the Services and EndpointSlices that have changed since.
         register.bookmark = self._shared.start_session()
         return register
 
@@ -68,7 +68,7 @@ class MasterHandler:
         parts.memory_trimmer.schedule()
         received = orders
         orders = self._shared.unpack(received)
-        # The image tags that now point to another image in the image registry that the masters serve.
+        # Orchestra has a built-in image registry. These are its tags that now point to another image.
         retagged = parts.images.apply_tag_updates(orders)
         if retagged:
             # Containers that are waiting for one of these images retry at once.
@@ -79,17 +79,19 @@ class MasterHandler:
             if order.object.HasField("node_resources"):
                 # `extended` has the extended resources that users or controllers set in the Node's status.
                 parts.allocatable.set_extended(order.object.node_resources.extended)
-                # StorageClasses name the folders in which volumes are created. The node reports their space.
+                # In Orchestra, a StorageClass can have a parameter `folder`: the directory on the nodes in
+                # which its volumes are created. The node reports the free space of these directories.
                 parts.disks.set_folders(order.object.node_resources.folders)
-        catching_up = await parts.updates.handle(orders)
+        services_caught_up = await parts.updates.handle(orders)
         # `synced` marks the last batch of a session's initial snapshot.
         if orders.synced:
             # `store` is the on-disk copy of the node's objects. It keeps only the pods that have a worker.
             parts.store.delete_other_pods(parts.registry.uids())
-        catching_up = parts.ingress.handle(orders, catching_up)
-        # The batch is applied completely, so its bookmark is now the one for the next session.
+        # The resulting task waits for the `pending` task, and also for the ingress proxy.
+        all_caught_up = parts.ingress.handle(orders, pending=services_caught_up)
+        # `end` stores the batch's bookmark, now that the whole batch has been applied.
         self._shared.end(received)
-        return catching_up
+        return all_caught_up
 
     def handle_drained(self, uid: str) -> None:
         """Lets a deleted pod stop, now that no node routes new connections to it."""
@@ -119,7 +121,8 @@ class MasterHandler:
         sampler = NodeSampler(
             parts.runtime, partial(running_containers, parts.registry, parts.clock), parts.clock
         )
-        reporter = LoadReporter(sampler, parts.clock, parts.session.outbox.report_loads)
+        send_to_master = parts.session.outbox.report_loads
+        reporter = LoadReporter(sampler, parts.clock, send_to_master)
         parts.supervisor.start("loads", reporter.run)
         return reporter
 
@@ -128,9 +131,10 @@ class MasterHandler:
         self._parts.scale_to_zero.handle_idle_query(query)
 
     def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
-        """Opens or closes a stream for logs, exec, attach or port forwarding, or sends the pods' usage.
+        """Opens or closes a stream for logs, exec, attach or port forwarding.
 
-        The message's field `measure` asks for that usage. `stub` is the gRPC client for calls to the master.
+        A message with the field `measure` asks instead for the pods' resource usage, which `pod_meter`
+        measures and sends. `stub` is the gRPC client for calls to the master.
         """
         parts = self._parts
         if order.HasField("measure"):

@@ -4,12 +4,12 @@ The gRPC and REST APIs both call this class. Of the masters (control plane serve
 runs the controllers, computes the answers, in `control/insight`. The others, the followers, forward each
 request to it. They also keep a copy of the history, so that it survives a change of leader.
 
-The overview is the current state of the cluster. The history consists of samples of resource usage, and of
-marks, which are entries on a timeline such as an Event or a user's change of an object. Masters transfer it
-in pieces, the `HistoryPart` messages.
+The overview is the current state of the cluster. An explanation says why an object is in its state. The
+history consists of samples of resource usage, and of marks. A mark is an entry on a timeline, such as an
+Event or a user's change of an object. Masters transfer the history in `HistoryPart` messages.
 
-CALLER is the context variable with the identity of the current request, which forwarded calls pass on.
-`MasterCaller` is the identity of a master's own background work.
+CALLER is the context variable that says who has made the current request. A follower sends that identity
+along when it forwards the request. `MasterCaller` is the identity of a master's own background work.
 """
 
 import asyncio
@@ -55,7 +55,10 @@ class Insight:
         return self._objects.clock.wall_ns() / NS_PER_SECOND
 
     async def lead(self, leader: "InsightLeader", interval_seconds: float) -> None:
-        """Serves requests and records history with `leader`. It is cancelled when the leadership ends."""
+        """Answers requests through `leader`, which also samples resource usage every `interval_seconds`.
+
+        It is cancelled when this master stops leading.
+        """
         self._leader = leader
         try:
             await leader.run(interval_seconds)
@@ -66,12 +69,13 @@ class Insight:
         """Copies the history of whichever master leads. It ends only when cancelled."""
         CALLER.set(MasterCaller())
         while True:
+            # When the leader changes, `first_of` cancels the copying, which then starts at the new leader.
             await first_of(self._copy_history(), leader_changed())
 
     async def _copy_history(self) -> None:
-        # Copy the last two sampling intervals again, because the previous leader may not have completed them.
-        # `series.newest` is the time of the newest sample, in seconds.
-        request = pb.CopyRequest(since=max(0, self.history.series.newest - 2 * STEP_SECONDS))
+        newest_sample_seconds = self.history.series.newest
+        # Copy the last two sampling intervals (of STEP_SECONDS) again, because our copy may be incomplete.
+        request = pb.CopyRequest(since=max(0, newest_sample_seconds - 2 * STEP_SECONDS))
         try:
             async with aclosing(self._stream("CopyHistory", request, None)) as parts:
                 async for part in parts:
@@ -152,7 +156,7 @@ def _require_master() -> None:
     # the actor is the master and the user is Alice. In a master's own calls, the user is API_SERVER.
     actor = CALLER.get().actor
     user = CALLER.get().user
-    # In a cluster without access control, every caller is UNSECURED, including the masters.
+    # A cluster without access control identifies every caller, even a master, as the user UNSECURED.
     is_master = actor == UNSECURED or actor.name.startswith(MASTER_PREFIX)
     if not is_master or user.name != API_SERVER.name:
         raise Forbidden("only masters may call this")

@@ -1,8 +1,8 @@
-"""Wakes a Service that was scaled to zero, and keeps it awake during a request that this master sends to it.
+"""Wakes a Service that was scaled to zero, and keeps it awake while the API server sends it a request.
 
 Orchestra can scale an idle workload to zero, and scales it up again when its Service is used. For the `proxy`
-subresource and for webhooks, a master connects directly to a pod and bypasses the Service. So it must tell
-the leader (the master that runs the controllers) that the Service is in use.
+subresource and for webhooks, a master (control plane server) connects directly to a pod. Since that bypasses
+the Service, it must tell the leader (the master that runs the controllers) that the Service is in use.
 
 It does so in a streaming call with a `UseRequest`: the leader keeps the workload running while that call is
 open, and sends a message on it once an endpoint is ready. `PodStreams.open` routes the call to the leader.
@@ -36,8 +36,8 @@ async def keep_service_awake(
 ) -> AsyncIterator[None]:
     """Waits until the Service has a ready endpoint, and keeps its pods awake while the block runs.
 
-    The caller must set a timeout. If the leader rejects the request, the block runs anyway, and finds no
-    endpoint. `leader_changed` returns when another master becomes the leader.
+    The caller must set a timeout. If the leader rejects the request, that is only logged, and the block runs
+    even without a ready endpoint. `leader_changed` returns when another master becomes the leader.
     """
     request = streams.StreamRequest(namespace=namespace, use=streams.UseRequest(service=service))
     ready = asyncio.Event()
@@ -54,11 +54,11 @@ async def keep_service_awake(
         try:
             while True:
                 with suppress(Unavailable):
+                    # `first_of` runs its arguments as tasks until one finishes, and cancels the others. So a
+                    # change of leader ends the call, and the loop repeats it at the new leader.
                     if leader_changed is None:
                         await first_of(hold_use_stream())
                     else:
-                        # `first_of` waits for the first to finish and cancels the other, so that the loop
-                        # repeats the call at the new leader.
                         await first_of(hold_use_stream(), leader_changed())
                 await asyncio.sleep(_RETRY_SECONDS)
         except (ApiError, StoreUnavailable) as error:

@@ -1,1 +1,1 @@
-"""Makes Orchestra's programs start faster, by cheaper or deferred imports and fewer garbage collections."""
+"""Makes Orchestra's programs start faster: speeds up or defers imports, and skips garbage collections."""

@@ -4,9 +4,9 @@ A built-in kind has its columns and its description in its Strategy, the class w
 writes and for printing. CustomPrinter provides the same methods for a custom resource, from the printer
 columns of its CustomResourceDefinition.
 
-A `CustomKind` is one version of a custom kind, and its `served` is the API server's description of that
-version. A `ParsedObject` is a custom object whose `content` is a dict of its fields other than apiVersion,
-kind and metadata. In a `CustomObject`, the form in which the server stores it, `content` is encoded JSON.
+A `CustomKind` is one version of a custom kind. Its `served.columns` are that version's printer columns, as
+the API server reports them. A `ParsedObject` is a custom object whose `content` is a dict of its fields other
+than apiVersion, kind and metadata. In a `CustomObject`, the server's form of it, `content` is encoded JSON.
 """
 
 import re
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from orchestra.objects.printers.description import Description
 
 _WORDS = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+|[^A-Za-z]+")
+# The words that kubectl's `describe` prints in capitals.
 _ACRONYMS = ("API", "URL", "UID", "OSB", "GUID")
 
 
@@ -38,8 +39,7 @@ class CustomPrinter(Strategy[ParsedObject]):
                 for each in kind.served.columns
             ]
         )
-        # The indexes of the columns to print. Those with a priority appear only in a wide table, but in the
-        # order of the definition and not at the end.
+        # The indexes of the columns to print. A column with a priority above 0 appears only with `-o wide`.
         self._shown = [
             index for index, each in enumerate(self._table.definitions) if wide or not each["priority"]
         ]
@@ -64,7 +64,7 @@ class CustomPrinter(Strategy[ParsedObject]):
         data = manifest_of(obj)
         for shown_above in ("name", "namespace", "labels", "annotations", "managedFields"):
             data["metadata"].pop(shown_above, None)
-        _describe(out, data, 0)
+        _describe(out, data, level=0)
 
 
 def _describe(out: "Description", values: dict[str, Any], level: int) -> None:

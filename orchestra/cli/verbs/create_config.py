@@ -21,8 +21,8 @@ _DOCKER_KEY = ".dockerconfigjson"
 async def _create_object(session: Session, obj: core.ConfigMap | core.Secret) -> int:
     if session.options.append_hash:
         obj.metadata.name += f"-{sources.content_hash(obj)}"
-    # A ChangePrinter sends the write and prints its result. It honors --dry-run, and `finish` prints the
-    # object if --output asks for it.
+    # `changes.create` creates the object through the API, honoring --dry-run, and prints "NAME created".
+    # With --output, `finish` prints the object instead.
     changes = ChangePrinter(session)
     await changes.create(obj)
     changes.finish()
@@ -37,12 +37,12 @@ def _read_data(session: Session, kind_name: str) -> dict[str, bytes]:
     options = session.options
     return sources.collect_values(
         kind_name,
-        options.from_literal,
-        options.from_file,
-        options.from_env_file,
-        # These are this process's variables, for the lines of an env file that have only a key.
-        sources.environment(),
-        session.warn,
+        literals=options.from_literal,
+        files=options.from_file,
+        env_files=options.from_env_file,
+        # A line `KEY` without `=` in an env file takes its value from this process's environment.
+        environment=sources.environment(),
+        warn=session.warn,
     )
 
 
@@ -93,7 +93,9 @@ def _check_key_pair(cert_path: str, key_path: str) -> None:
 async def _create_docker_registry_secret(session: Session) -> int:
     options = session.options
     if options.from_file:
-        values = sources.collect_values("Secret", (), options.from_file, (), {}, session.warn)
+        values = sources.collect_values(
+            "Secret", literals=(), files=options.from_file, env_files=(), environment={}, warn=session.warn
+        )
         if list(values) != [_DOCKER_KEY]:
             raise UsageError(
                 f"--from-file must give the one key {_DOCKER_KEY}: --from-file={_DOCKER_KEY}=PATH"
@@ -116,8 +118,7 @@ async def _create_docker_registry_secret(session: Session) -> int:
 _COMMON_FLAGS = (
     DRY_RUN,
     OUTPUT,
-    # This is --show-managed-fields.
-    MANAGED_FIELDS,
+    MANAGED_FIELDS,  # The flag --show-managed-fields.
     FIELD_MANAGER,
     VALIDATE,
     Flag("append-hash", "Add a hash of the content to the name.", type="bool"),
@@ -126,7 +127,8 @@ _FROM_FILE = Flag("from-file", "A file (its name is the key), KEY=FILE, or a fol
 _DATA_FLAGS = (
     *_COMMON_FLAGS,
     _FROM_FILE,
-    # Both "list" and "array" flags may be repeated, but only a "list" splits its value at commas.
+    # A flag of type "list" or "array" may be repeated. The value `a,b` is two items for a "list", but one
+    # item for an "array", so a literal may contain commas.
     Flag("from-literal", "A key with its value (KEY=VALUE).", type="array"),
     Flag("from-env-file", "A file with a line KEY=VALUE for each key.", type="list"),
 )

@@ -1,8 +1,8 @@
 """Implements `orchestra patch`, which works like `kubectl patch`.
 
-It sends a strategic merge patch, a JSON merge patch or a JSON patch. `ChangePrinter` prints the result for
-each object, and knows the --dry-run mode: `is_client_dry_run` or `is_server_dry_run`. A `Session` is one run
-of the command, with its parsed `options` and its API `client`.
+It sends a strategic merge patch, a JSON merge patch or a JSON patch. A `ChangePrinter` prints the result for
+each object. Its `is_client_dry_run` and `is_server_dry_run` give the value of --dry-run. A `Session` is one
+run of the command, with its parsed `options` and its API `client`.
 """
 
 from typing import Any
@@ -48,9 +48,10 @@ def patch_locally(obj: ApiObject, patch: Any, patch_type: str) -> ApiObject:
 
     kind = kind_of(obj)
     if isinstance(kind, CustomKind):
-        # A custom object is patched in the form of its JSON manifest, and then converted back.
+        # A custom object is patched as a dict, including metadata.managedFields, and then converted back.
+        as_dict = manifest(obj, managed_fields=True)
         apply_patch = json_patch if patch_type == "json" else merge_patch
-        return custom_object(kind, apply_patch(manifest(obj, managed_fields=True), patch))
+        return custom_object(kind, apply_patch(as_dict, patch))
     # A built-in kind is patched by the same function as on the server.
     result: ApiObject = patched(kind, obj, patch_type, patch)
     return result
@@ -65,7 +66,7 @@ async def _patch(session: Session) -> int:
         options.patch.encode("utf-8", "surrogateescape") if options.patch else read_bytes(options.patch_file)
     )
     patch = parse_patch(text, options.type)
-    # Fetches the objects that the command line names, which may be custom objects.
+    # Fetches the objects that the command line names. `custom` allows custom resources too.
     found = await find(session, custom=True)
     for obj in found.objects:
         kind = kind_of(obj)
@@ -87,7 +88,7 @@ async def _patch(session: Session) -> int:
         # A dry run never changes the resourceVersion, so it does not show whether the patch had an effect.
         is_dry_run = changes.is_client_dry_run or changes.is_server_dry_run
         is_unchanged = not is_dry_run and result.metadata.resourceVersion == obj.metadata.resourceVersion
-        changes.report(result, "patched (no change)" if is_unchanged else "patched")
+        changes.report(result, action="patched (no change)" if is_unchanged else "patched")
     # Prints the patched objects if -o asks for them.
     changes.finish()
     # The errors for objects that could not be fetched come last, after all others have been patched.

@@ -1,12 +1,14 @@
 """Reads and writes images as files: OCI layouts, in folders or archives, and the output of `docker save`.
 
-The command line imports and exports images with it, and `dockerfiles.py` reads the image that docker, podman
-or buildah has built.
+The command line imports and exports images with it. After docker, podman or buildah has built a Dockerfile,
+it also reads the archive in which that tool has saved the image.
 
 An `ImageTree` is a manifest with its blobs (the config, then the layers), or an index with its images. Its
-`data` is the bytes of that manifest or index. `image_of` makes one from a config and layers, and `index_of`
-makes an index of images. A `BuildWorkspace` provides the scratch folder for unpacked files.
-`member` and `members` read a value or a list from a JSON object, and check its type.
+`data` is the bytes of that manifest or index. `all_images()` lists the trees nested in it, and lastly itself.
+`image_of` makes a tree from a config and layers, and `index_of` from images. A `BuildWorkspace` provides the
+scratch folder for unpacked files.
+
+`member(obj, key, type)` returns a JSON object's value after checking its type. `members` does so for a list.
 """
 
 import asyncio
@@ -177,7 +179,8 @@ async def _read_layout(files: dict[str, Path]) -> list[NamedImage]:
         if _blob_name(wanted) not in files:
             return None
         data = _document(files, _blob_name(wanted))
-        if digest_of(data, wanted.digest) != wanted.digest:
+        # `like` selects the hash algorithm.
+        if digest_of(data, like=wanted.digest) != wanted.digest:
             raise FormatError(f"a manifest does not match its digest {wanted.digest}")
         return data
 
@@ -204,13 +207,13 @@ def _read_docker_archive(files: dict[str, Path]) -> list[NamedImage]:
     def layer(path: Path) -> Blob:
         with path.open("rb") as file:
             digest = f"sha256:{hashlib.file_digest(file, 'sha256').hexdigest()}"
-        media_type = _LAYER_TYPES.get(first_bytes_of(path)[:3], media_types.OCI_LAYER)
+        magic_number = first_bytes_of(path)[:3]
+        media_type = _LAYER_TYPES.get(magic_number, media_types.OCI_LAYER)
         return Blob(Descriptor(media_type, digest, path.stat().st_size), path)
 
     # The file is a JSON list. It is wrapped, because `load_object` accepts only objects.
-    listed = load_object(
-        b'{"images":%s}' % _document(files, "manifest.json"), "manifest.json", MANIFEST_BYTES_MAX
-    )
+    wrapped = b'{"images":%s}' % _document(files, "manifest.json")
+    listed = load_object(wrapped, what="manifest.json", bytes_max=MANIFEST_BYTES_MAX)
     images = members(listed, "images", dict)
     if len(images) > DESCRIPTORS_MAX:
         raise FormatError(f"it lists more than {DESCRIPTORS_MAX} images")
@@ -218,8 +221,10 @@ def _read_docker_archive(files: dict[str, Path]) -> list[NamedImage]:
     for each in images:
         config = _document(files, member(each, "Config", str))
         layers = [layer(_file(files, name)) for name in members(each, "Layers", str)]
-        rootfs = member(load_object(config, "a config", MANIFEST_BYTES_MAX), "rootfs", dict)
-        uncompressed_digests = {blob.digest for blob, _ in layers if blob.media_type == media_types.OCI_LAYER}
+        rootfs = member(load_object(config, what="a config", bytes_max=MANIFEST_BYTES_MAX), "rootfs", dict)
+        uncompressed_digests = {
+            blob.descriptor.digest for blob in layers if blob.descriptor.media_type == media_types.OCI_LAYER
+        }
         if not uncompressed_digests.issubset(members(rootfs, "diff_ids", str)):
             raise FormatError("a layer does not match its digest")
         image = image_of(config, layers)
@@ -245,7 +250,7 @@ async def write_archive(images: Sequence[NamedImage], file: IO[bytes]) -> None:
         "oci-layout": canonical_json({"imageLayoutVersion": "1.0.0"}),
         "index.json": index.data,
         "manifest.json": canonical_json(for_docker),
-        # The last of `all_images()` is the index itself.
+        # The index itself is left out, because it is already written as index.json.
         **{_blob_name(each.descriptor): each.data for each in index.all_images()[:-1]},
     }
     with tarfile.open(fileobj=file, mode="w|") as archive:
@@ -254,8 +259,8 @@ async def write_archive(images: Sequence[NamedImage], file: IO[bytes]) -> None:
         for blob in index.all_blobs():
             contents = await blob.get()
             _add(archive, _blob_name(blob.descriptor), contents)
-            # A blob's `contents` can be a function that makes or fetches its file. Such a file exists only
-            # for this archive, so it is deleted to save disk space.
+            # If `blob.contents` is a function, `get` has just called it to build or download a temporary
+            # file. Delete that file to save disk space.
             if callable(blob.contents) and isinstance(contents, Path):
                 contents.unlink()
 

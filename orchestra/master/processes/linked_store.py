@@ -8,9 +8,10 @@ generator in the other process. The link sends all messages of one event loop it
 
 The store has the operations of etcd's API, whose names and arguments it shares, such as `prev_kv`.
 
-A reader of a watch must know up to which revision it has seen all events, even if none matched. So whenever
-the revision has changed, the parent's next frame carries a trailer: the revision, and the watches that have
-sent all their events up to it. A watch is identified by a number, which the child chooses.
+A watch promises that its consumer has received all matching events up to a revision, its `read_revision`.
+That must advance even if only other keys are written. So whenever the store's revision has changed, the
+parent attaches a *trailer* to its next frame: the revision, and the watches that have sent all their events
+up to it. A watch is identified by a number, which the child chooses.
 """
 
 import itertools
@@ -31,8 +32,8 @@ REVISION_BYTES: Final = 8
 class SharedRevision:
     """The store's newest revision, in memory that all processes of a master share.
 
-    The parent sets it before it sends a response to a child. So a watch without a start revision in one
-    process begins after any write that another process has already acknowledged.
+    The parent sets it before it sends a response to a child. So once one child has acknowledged a write, all
+    other children see a revision that includes the write, and a watch that they start "now" begins after it.
     """
 
     def __init__(self, memory: mmap.mmap | bytearray) -> None:
@@ -97,7 +98,7 @@ class StoreService:
 
 
 class LinkedStore:
-    """A Store whose data is in the parent process. It caches nothing, so reads are as fresh as there."""
+    """A Store whose data is in the parent process. It caches no data: every read is a call to the parent."""
 
     def __init__(self, link: ProcessLink, revision: SharedRevision) -> None:
         self._link = link
@@ -109,7 +110,7 @@ class LinkedStore:
 
     @property
     def revision(self) -> int:
-        """The newest revision that the parent has published to any child."""
+        """The store's revision, as the parent last wrote it to shared memory."""
         return self._revision.get()
 
     async def range(self, request: Range) -> RangeResult:
@@ -134,7 +135,7 @@ class LinkedStore:
         return LinkedWatch(self, self._link, number, batches, start - 1)
 
     async def lease_grant(self, ttl_seconds: int, lease: int = 0) -> int:
-        """Grants a lease, and returns its id."""
+        """Grants a lease, and returns its id. `lease` is the id to use, or 0 to let the store choose one."""
         return int(await self._link.call("lease_grant", ttl_seconds, lease))
 
     async def lease_revoke(self, lease: int) -> None:
@@ -151,7 +152,11 @@ class LinkedStore:
 
 
 class LinkedWatch:
-    """A Watch of a LinkedStore. At most one batch is buffered; later events wait in the store's history."""
+    """A Watch of a LinkedStore.
+
+    At most one batch is buffered. Events for a slow consumer are not queued: the parent reads them later
+    from the store's past revisions.
+    """
 
     def __init__(
         self, store: LinkedStore, link: ProcessLink, number: int, batches: LinkStream, delivered: int

@@ -25,8 +25,8 @@ def _add_excerpt_type(message: Any, paths: Collection[Path], file: FileDescripto
         field = message.fields_by_name[first]
         subpaths = [path[1:] for path in paths if path[0] == first]
         new_field = described.field.add(name=first, number=field.number, type=field.type)
-        # Even a singular field is declared as repeated. Every occurrence of it in the input is then copied to
-        # the excerpt, so the real message type decodes the same value from both.
+        # A singular field may occur several times in an encoding. Declaring it as repeated copies all
+        # occurrences, so that the excerpt decodes to the same value of this field as the original does.
         new_field.label = FieldDescriptorProto.LABEL_REPEATED
         if field.enum_type is not None:
             new_field.type = FieldDescriptorProto.TYPE_INT32

@@ -30,6 +30,7 @@ def dns_service(version: int, address: str) -> core.Service:
 def is_served_by_nodes(service: core.Service) -> bool:
     """Whether the nodes' own DNS servers answer for this kube-dns Service.
 
-    They do not if a user has pointed it at other servers, by adding a selector or changing our labels.
+    They do not if a user has added a selector, or has removed or changed one of `_LABELS`. That is taken to
+    mean that the user runs other DNS servers.
     """
     return not service.spec.selector and _LABELS.items() <= dict(service.metadata.labels).items()

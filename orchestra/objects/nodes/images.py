@@ -8,7 +8,7 @@ from typing import Final
 
 from orchestra.pb import core
 
-# The maximum number of images that a node offers for other nodes to download from it.
+# In Orchestra, nodes can download images from each other. A node advertises at most this many for that.
 SHARED_IMAGES_MAX: Final = 200
 # Longer image names are left out of reports.
 IMAGE_NAME_CHARS_MAX: Final = 700

@@ -1,4 +1,4 @@
-"""The record of a node's latest coordinated reboot, stored as JSON in an annotation of the Node.
+"""The record of a node's latest drain and reboot, stored as JSON in an annotation of the Node.
 
 The command `orchestra node reboot` creates the record. If automatic reboots are enabled, the reboot
 controller also creates one for a node that needs a reboot. That controller takes the record through its
@@ -16,13 +16,14 @@ from orchestra.pb import core
 ANNOTATION: Final = "orchestra.dev/reboot"
 
 # The stages follow, in order.
-# Waits until no other node reboots, all masters run, and the node is ready.
+# Waits until no other node is rebooting, no master is down, and this node is ready.
 WAITING = "Waiting"
 # The node is cordoned, and its pods are being evicted.
 DRAINING = "Draining"
 # Waits until the node is ready with a new boot id.
 REBOOTING = "Rebooting"
-# Waits until the workloads that had pods on the node have as many ready pods as before, and all masters run.
+# Waits until the workloads that had pods on the node have as many ready pods as before the drain, and at
+# least as many masters are up as then.
 RETURNING = "Returning"
 # The three final stages.
 DONE = "Done"
@@ -36,7 +37,7 @@ ENDED: Final = (DONE, FAILED, CANCELLED)
 class Reboot:
     """The record of one reboot of a node. The field names are the keys of the annotation's JSON."""
 
-    # Identifies this reboot, so that the node's agent acts only once on a repeated request to reboot.
+    # Identifies this reboot, so that the node agent (the kubelet) ignores a repeated request for it.
     id: str
     stage: str = WAITING
     # When the present stage began, in seconds since the epoch.
@@ -51,7 +52,7 @@ class Reboot:
     cordoned: bool = False
     # The node's boot id before the drain.
     boot_id: str = ""
-    # How many masters ran before the drain. `RETURNING` lasts until at least as many run again.
+    # How many masters were up before the drain.
     masters: int = 0
     # How many pods were ready before the drain, by the uid of each workload. For a DaemonSet, only the pod on
     # this node counts.

@@ -1,8 +1,8 @@
 """Fencing: keeps a StatefulSet's pod from being replaced while it may still run on an unreachable node.
 
-Otherwise two pods with the same identity would run at once. The agent is a node's kubelet, and the master is
-the control plane server to which it is connected. A lease is the agent's time-limited permission to run such
-pods. It is renewed whenever the master confirms one of the agent's heartbeats.
+Otherwise two pods with the same identity would run at once. The node agent is Orchestra's kubelet, and the
+master is the control plane server to which it is connected. A lease here is not a Lease object, but the
+agent's time-limited permission to run such pods. The master renews it by confirming the agent's heartbeats.
 
 The StatefulSet controller gives its pods the annotation AT_MOST_ONE, which has one of three values:
 
@@ -10,7 +10,7 @@ The StatefulSet controller gives its pods the annotation AT_MOST_ONE, which has 
   pod. After the agent's connection has closed, the master waits for a whole lease duration plus a margin
   (`safe_after_ns`) before it replaces the pod. By then the lease has certainly expired.
 - "pinned": the pod's data is on one node, so it could not run elsewhere. It needs no lease, and keeps running
-  without masters. It is replaced only after its agent has reported that it has terminated.
+  if its agent cannot reach a master. It is replaced only after the agent has reported its termination.
 - "false": the pod is not fenced.
 
 Only a deletion with a grace period of 0, such as `delete --force`, bypasses fencing.
@@ -47,7 +47,7 @@ def is_fenced(pod: core.Pod) -> bool:
 
 
 def fence(pod: core.Pod, *, has_local_data: bool) -> None:
-    """Annotates a new pod as fenced, unless its template has the annotation.
+    """Annotates a new pod as fenced, unless it has already inherited AT_MOST_ONE from its pod template.
 
     `has_local_data` says that the pod's data is on one node only.
     """

@@ -1,13 +1,17 @@
 """Evaluates the CEL validation rules (`x-kubernetes-validations`) of a schema on a custom object.
 
-`CustomSchema.validate` calls it after the other checks of the schema. A `node` is the compiled schema of a
-value, and its `map_values` is the schema in `additionalProperties`. A `link` is the value's path, as a pair
-of the parent's link and the last key or index; the root's link is None. `old` is the value before the update
-(or ABSENT). A "fault" is an error that is not formatted yet. It consists of a link, Kubernetes' cause type
-(such as INVALID), the value to show (here the name of the schema's type), and a message.
+`CustomSchema.validate` calls it after the other checks of the schema. The functions here share these names:
 
-CEL has two limits on cost. CostLimitExceeded means that one expression has cost too much, and OutOfBudget
-that all expressions together have.
+- `node` is the compiled schema of a value. Its `map_values` is the schema in `additionalProperties`, and
+  `has_rules` is true if it or a descendant has rules.
+- `link` is the value's path as a linked list: `spec.size` is `((None, "spec"), "size")`, and the root None.
+- `old` is the value before the update, or ABSENT.
+
+A `SchemaFault` is a validation error. Its arguments are a link, Kubernetes' cause type (such as INVALID),
+what the error prints as the invalid value (here a type name such as "object"), and a message.
+
+A `ValidationBudget` limits both the CEL cost (`cel_budget`) and the other CPU time of one validation.
+CostLimitExceeded means that one expression has cost too much, and OutOfBudget that all together have.
 
 Failures are "ratcheted" as in Kubernetes: if a value has not changed in an update, a failed rule is only a
 warning, unless the rule uses `oldSelf`. The messages are Kubernetes'.
@@ -26,12 +30,13 @@ from orchestra.objects.schemas.work_limit import ValidationBudget
 
 _MESSAGE_BYTES_MAX: Final = 5 * 1024
 _NO_FURTHER: Final = "no further validation rules will be run"
-# What each rule is charged to the `ValidationBudget`, which counts steps of about a microsecond.
+# The CPU time that is charged for each rule, besides its CEL cost. A step is about a microsecond.
 _STEPS_PER_RULE: Final = 4
 
-# The (node, new value, old value) that is compared to decide whether a failed rule is ratcheted. It is that
-# of the rule's own value or, if that has no old value, of the nearest ancestor below the root that has one.
-# It is None if there is no such value, as for a rule on the root. Then a failure is never ratcheted.
+# A (node, new value, old value). A failed rule is ratcheted only if these two values are equal. Normally they
+# are the versions of the value that the rule checks. If that has no old version, as with an item of an atomic
+# list, its nearest ancestor that has one is used instead, here the list. The root object is never used. If
+# there is nothing to compare, this is None, and the failure is not ratcheted.
 _Correlated: TypeAlias = tuple[SchemaNode, Any, Any] | None
 
 
@@ -54,7 +59,7 @@ class RuleRunner:
     def run(self, node: SchemaNode, value: Any, link: PathLink, old: Any = ABSENT) -> None:
         """Evaluates the rules of a node and its descendants, up to the cost limit or FAULTS_MAX."""
         try:
-            self._walk(node, value, link, old, None)
+            self._walk(node, value, link, old, correlated=None)
         except _StopEvaluation:
             return
 
@@ -65,8 +70,8 @@ class RuleRunner:
         if old is not ABSENT and link is not None:
             correlated = node, value, old
         if node.rules:
-            # Charge each rule, because one that is constant, or is skipped for lack of `oldSelf`, takes time
-            # but has no CEL cost.
+            # CEL cost alone would not limit the time: a rule such as `true`, or one that is skipped, has
+            # no cost.
             self._budget.spend(_STEPS_PER_RULE * len(node.rules))
             is_root = link is None
             for compiled in compiled_rules(node, is_root, self._budget):
@@ -176,8 +181,9 @@ class RuleRunner:
     def _report_and_stop(self, node: SchemaNode, link: PathLink, detail: str) -> None:
         """Reports an exceeded cost limit and stops.
 
-        A validation is first tried on the event loop, with a small budget. There `raise_if_inline` raises
-        instead, so that the validation is repeated in a thread with the full budget.
+        A validation is first tried on the event loop, with a small budget. In that attempt, nothing is
+        reported: `raise_if_inline` raises an exception that makes the caller repeat the validation in a
+        thread, with the full budget.
         """
         self._budget.raise_if_inline()
         self._add(SchemaFault(link, INVALID, node.type, detail))

@@ -13,8 +13,7 @@ INTEGER_MAX: Final = 2**63 - 1
 EXACT_FLOAT_MAX: Final = 2**53 - 1
 _FLOAT_MAX: Final = 1.7976931348623157e308
 
-# Encodes a value as JSON. `large_json` gives the same results as `json`, but lets other threads run
-# meanwhile.
+# Encodes a value as JSON, like `json.dumps`, but does not hold the GIL for the whole of a large value.
 _dumps: Final = large_json.encoder(sort_keys=True, check_circular=False)
 
 
@@ -46,7 +45,8 @@ def hashable_key(value: Any) -> Any:
 def weight(value: Any) -> int:
     """Measures a value's size: the number of JSON values in it, plus one for every 32 characters of text.
 
-    It is used to limit how much a schema's defaults may add to an object, and the cost of checking them.
+    Callers use it to limit the size of the defaults that a schema adds to an object, and to estimate the time
+    that validating a value takes.
     """
     kind = type(value)
     if kind is dict:

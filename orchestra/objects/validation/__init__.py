@@ -1,7 +1,7 @@
 """Validation rules for API objects, ported from Kubernetes.
 
 Each kind has a strategy (as in Kubernetes, the code that prepares and validates its objects for a write),
-which calls the rules that it needs. Start at `violations.py`: it has the object that every rule takes, and
-to which the rule adds the errors that it finds. `pod/` has the rules of pods, and `workload/` those of the
-kinds that own pods, such as Jobs. To validate a whole object, use `orchestra.objects.generic.validation`.
+which calls the rules that it needs. Start at `violations.py`: its class `FieldErrors` collects the errors
+that the rules find. `pod/` has the rules of pods, and `workload/` those of the kinds that own pods, such as
+Jobs. To validate a whole object, use `orchestra.objects.generic.validation`.
 """

@@ -1,8 +1,8 @@
-"""The interface for electing the one master that runs the scheduler and the controllers.
+"""The interface for electing the one master (control plane server) that runs the scheduler and controllers.
 
-A leader's "term" lasts from a won election until another master may lead. Every write of the leader carries
-the term's "guards": transaction comparisons that hold only during the term, like a fencing token. So the
-store refuses the late writes of a former leader.
+A leader's "term" begins when it wins the election, and ends as soon as another master could win. Every write
+of the leader carries the term's "guards": transaction comparisons that hold only during the term, like a
+fencing token. So the store refuses the late writes of a former leader.
 
 `store/replication/leader/election.py` implements it for the built-in store, and `etcd/election.py` for etcd.
 """
@@ -16,7 +16,8 @@ from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget
 
 # Holds the leader's name and address as JSON. It is outside /registry/, where the API's objects are.
 LEADER_KEY = b"/orchestra/leader"
-# The guards of a master that is not the leader. They never hold, because no version is negative.
+# The guards of a master that is not the leader. They require the key's version to be below 0, which is never
+# true, so every write with them fails.
 NO_TERM = (Compare(LEADER_KEY, CompareTarget.VERSION, CompareResult.LESS, 0),)
 
 
@@ -38,7 +39,7 @@ def decode_leader(value: bytes) -> Leader | None:
 
 
 class LeaderTerm(Protocol):
-    """The time from a won election until another master may lead. Its holder runs the control plane."""
+    """One term of this master as the leader."""
 
     @property
     def guards(self) -> Sequence[Compare]:

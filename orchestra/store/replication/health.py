@@ -19,7 +19,7 @@ from orchestra.store.raft.model import RaftRole
 # A member reports lost contact after this long without a leader. An ordinary election takes less.
 LEADERLESS_SECONDS: Final = 0.5
 # A member also reports lost contact when a linearizable read has been waiting for this long. This limit is
-# higher, because even a healthy read takes up to three round trips to a leader that may be far away.
+# higher, because even a healthy read has to wait for the leader, which may be far away.
 BEHIND_SECONDS: Final = 1.0
 
 # The reasons of a MemberCondition. They are also the reasons of the Kubernetes Events that report them.
@@ -27,8 +27,10 @@ DISK_FULL: Final = "DiskFull"
 DISK_HANGS: Final = "DiskHangs"
 SLOW_DISK: Final = "SlowDisk"
 CATCHING_UP: Final = "CatchingUp"
+# The member runs, but the leader does not hear from it.
 NOT_FOLLOWING: Final = "NotFollowing"
 STARTING: Final = "Starting"
+# A master of another cluster, or another member of this one, answers at the member's address.
 OTHER_CLUSTER: Final = "OtherCluster"
 OTHER_MEMBER: Final = "OtherMember"
 UNREACHABLE: Final = "Unreachable"
@@ -39,7 +41,7 @@ class MemberStatus:
     """The status of a member, as etcd's API reports it."""
 
     id: int
-    # The first 8 bytes of the cluster's id.
+    # The first 8 bytes of the cluster's id, as an integer.
     cluster: int
     name: str
     term: int
@@ -74,7 +76,7 @@ class GroupContact:
         """Recomputes `problem`.
 
         `has_leader` is True if the member knows a leader and has applied an entry of that leader's term.
-        `behind_since` is the time since which linearizable reads have been held up, or None if they are not.
+        `behind_since` is the time since which linearizable reads have been waiting, or None if none waits.
         """
         if has_leader:
             self._leaderless_since = None
@@ -115,11 +117,12 @@ def diagnose_silent_member(member: int, address: str, answer: pb.HelloResponse |
     if isinstance(answer, PreconditionFailed):
         return MemberCondition(OTHER_CLUSTER, f"a master of another cluster answers at {address}")
     if isinstance(answer, ApiError):
-        cause = answer.__cause__
-        # If the RPC's error was not sent by an Orchestra server, the call has not reached one. The attribute
-        # `CallError.cause` is a short text for users.
-        if isinstance(cause, CallError) and not is_from_orchestra(cause):
-            return MemberCondition(UNREACHABLE, f"{address}: {cause.cause}")
+        rpc_error = answer.__cause__
+        # An error that no Orchestra server has sent, such as a refused connection, means that the call did
+        # not reach one.
+        if isinstance(rpc_error, CallError) and not is_from_orchestra(rpc_error):
+            explanation = rpc_error.cause
+            return MemberCondition(UNREACHABLE, f"{address}: {explanation}")
         # A master runs there but cannot answer Hello, which is taken to mean that it is still starting.
         return MemberCondition(STARTING, answer.message)
     if answer.member != member:

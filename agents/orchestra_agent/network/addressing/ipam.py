@@ -5,8 +5,8 @@ families. A pod's primary address is its address in the cluster's first IP famil
 the node's network: its `families` have the node's CIDRs, and `pod_numbers` is the range of usable numbers.
 
 `AddressPool` is kept only in the memory of the agent (the node daemon, like the kubelet). After a restart,
-the agent rebuilds it with `reserve`, from the addresses stored with each pod on the node's disk and in the
-pod's status. So an address whose pod is gone cannot stay allocated across a restart.
+the agent calls `reserve` for each pod that still exists, with the addresses that were saved for it on the
+node's disk or in its status. All other addresses are then free.
 """
 
 from collections.abc import Collection, Sequence
@@ -18,8 +18,8 @@ from orchestra.base.errors import OrchestraError
 from orchestra_agent.network.addressing.layout import NetworkLayout
 
 # A freed address is not reused for this long, which gives other nodes time to learn that its pod has ended.
-# Until then, their NetworkPolicy rules would mistake a new pod for the old pod. `allocate` may return the
-# address earlier, but the new pod is not connected to the network before `reusable_at`.
+# Until then, their NetworkPolicy rules would mistake a new pod for the old pod. `allocate` does not enforce
+# this delay: the code that connects the new pod to the network waits until `reusable_at`.
 _REUSE_DELAY_SECONDS: Final = 2.0
 
 
@@ -72,8 +72,8 @@ class AddressPool:
                     f"every address of the node's range {layout.families[0].node_cidr} is in use"
                 )
             # Prefer the address that has been free longest, because clients and other nodes may still use
-            # the address of a pod that has just ended. Addresses without a known time, which are all of them
-            # after a restart, are allocated round-robin, beginning after the highest number in use.
+            # the address of a pod that has just ended. Addresses that were not freed since the agent started
+            # come first. They are allocated round-robin, beginning after the highest number in use.
             if not self._last_number:
                 used = (address - base for address in self._by_uid.values())
                 self._last_number = max((each for each in used if each in numbers), default=0)
@@ -95,7 +95,7 @@ class AddressPool:
             self._freed_at[address] = now
 
     def reusable_at(self, address: str) -> float:
-        """Returns the time from which a new pod may use a primary address, on the clock of `release`."""
+        """Returns the monotonic time, in seconds, from which a new pod may use a primary address."""
         return self._freed_at.get(int(ip_address(address)), -inf) + _REUSE_DELAY_SECONDS
 
     def keep_only(self, uids: Collection[str]) -> None:

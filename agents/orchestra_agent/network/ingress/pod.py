@@ -1,9 +1,9 @@
 """Manages one static pod that runs HAProxy: starts and stops the pod, probes it, and applies configurations.
 
-`manager.py` has one `ProxyPod` for the ingress proxy, and one for the relay, a second HAProxy that forwards
-connections to the proxy on a rootless node. The agent (the node's kubelet) runs each pod in a worker, an
-object with a state machine, as it does any other pod. The readiness and liveness probes of these pods are
-done here, through HAProxy's admin socket.
+`manager.py` has one `ProxyPod` for the ingress proxy, and one for the relay. The relay is a second HAProxy
+that is needed only if the node agent (Orchestra's kubelet) runs without root: it forwards connections from
+the machine's ports to the proxy. The agent runs each pod in a worker, an object with a state machine. The
+readiness and liveness probes of these two pods are done here, through HAProxy's admin socket.
 
 A container's `run` is a number that grows with each restart. An endpoint is the address of a backend to which
 HAProxy sends requests. A `ProxyEnvironment` has the facts about the node that the manifests depend on.
@@ -45,7 +45,10 @@ class HAProxyConfigurator(Protocol):
         ...
 
     async def apply(self, desired: DesiredConfig) -> dict[str, str]:
-        """Writes a configuration, and updates a running HAProxy. Returns the value for `ProxyPod.refused`."""
+        """Writes a configuration, and updates a running HAProxy.
+
+        Returns the reason for each routing rule or certificate that had to be left out.
+        """
         ...
 
     async def serves(self) -> bool:
@@ -57,12 +60,12 @@ class HAProxyConfigurator(Protocol):
         ...
 
     async def counters(self) -> RequestCounters | None:
-        """Returns the counts of requests, by which idle workloads are scaled to zero."""
+        """Returns HAProxy's request counters. Orchestra uses them to find unused Services."""
         ...
 
 
 class ProxyPod:
-    """The static pod with a given name, no matter whether this agent or an earlier one has started it.
+    """The static pod with a given name. It may have been started before the agent last restarted.
 
     HAProxy's configuration contains TLS keys, so it is kept in an in-memory volume. In the pod, that volume
     is mounted at `folder`. On the node, `folder` is a symbolic link to the volume.
@@ -96,7 +99,7 @@ class ProxyPod:
         self._probed_at = self._begun_at = asyncio.get_running_loop().time()
         # The configuration that HAProxy has, or None if that is unknown.
         self._applied: DesiredConfig | None = None
-        # Why HAProxy cannot serve a rule or a certificate, by the name of its Kubernetes object.
+        # Why a routing rule or a certificate was left out, by the name of the object that it comes from.
         self.refused: dict[str, str] = {}
 
     @property
@@ -135,7 +138,7 @@ class ProxyPod:
         state = worker.state
         # `failure` is the (reason, message) of a failed pod. `sandbox_error` is why the pod's setup failed.
         why = (state.failure and state.failure[1]) or state.sandbox_error
-        # A container's start is blocked if its image or its configuration is missing.
+        # `start_blocked` means that the container could not start for lack of an image or configuration.
         if state.app_containers[0].start_blocked:
             why = why or state.app_containers[0].message
         logs = f"see `orchestra logs -n kube-system {worker.pod.metadata.name}`"
@@ -164,7 +167,7 @@ class ProxyPod:
             self._start(manifest.with_unique_uid(desired, os.urandom(6).hex()))
             return False
         state = worker.state
-        # A CLOSED pod has ended, and is kept only until it is deleted.
+        # In the stage CLOSED, the pod has ended and its sandbox has been removed.
         if (
             state.deleted
             or state.stage is Stage.CLOSED
@@ -186,12 +189,13 @@ class ProxyPod:
         if (worker := self.worker) is None:
             return
         state = worker.state
-        # Once the pod is deleted, `state.grace_ns` is the grace period in effect, which `at_once` cuts short.
-        # `state.plan.grace_ns` is the manifest's terminationGracePeriodSeconds.
+        # A deleted pod needs a second event only to cut short the grace period (`state.grace_ns`) that it
+        # is using to stop.
         if not state.deleted or (at_once and state.grace_ns and state.stage is Stage.STOPPING):
-            grace_ns = 0 if at_once else state.plan.grace_ns
-            # A deleted pod normally keeps running until the control plane confirms that no node routes to it
-            # any more. `skip_drain` skips that wait, because a static pod gets no such confirmation.
+            manifest_grace_ns = state.plan.grace_ns
+            grace_ns = 0 if at_once else manifest_grace_ns
+            # In Orchestra, a deleted pod normally gets its stop signal only after the control plane confirms
+            # that no node routes to it. A static pod gets no such confirmation, so `skip_drain` skips it.
             await self._registry.tell_by_uid(worker.uid, events.PodDeleted(grace_ns, skip_drain=True))
 
     async def prepare(self, program: HAProxyProgram, desired: DesiredConfig) -> None:
@@ -199,8 +203,8 @@ class ProxyPod:
         if (worker := self.worker) is None:
             return
         self._attach_volume(worker, program)
-        # HAProxy's uid is also its gid. It reads its files as a member of their group, and can write only to
-        # the folders of its sockets. Without a runAsUser, `user` is -1, with which chown changes nothing.
+        # HAProxy runs with `user` as both its user ID and its group ID. The group may only read `folder`,
+        # and the user owns the sockets' folders. Without a runAsUser, -1 makes chown change nothing.
         user = worker.pod.spec.containers[0].securityContext.runAsUser or -1
         os.chown(self.folder, -1, user)
         self.folder.chmod(0o2750 if user > 0 else 0o700)
@@ -227,10 +231,10 @@ class ProxyPod:
     async def wait_for_open_requests(self, endpoints: frozenset[Address]) -> None:
         """Waits, for at most a second, until HAProxy has no open request to any of these endpoints.
 
-        This lets a terminating backend pod finish its requests. That pod gets SIGTERM only after every agent
-        has told the control plane that it has removed the endpoint, and this agent does so after this wait.
-        The backend's own node cannot do the waiting, because it cannot tell a busy connection from an idle
-        one.
+        This lets a terminating backend pod finish its requests. In Orchestra, that pod gets SIGTERM only
+        after every node agent has reported that it no longer routes to the pod. This agent sends its report
+        after this wait. Only HAProxy knows whether a keep-alive connection to the pod has a request in
+        progress, so the pod's own node could not do the waiting.
         """
         pause = _FIRST_PAUSE_S
         # An error means that HAProxy has exited, and so has no open requests.
@@ -246,14 +250,15 @@ class ProxyPod:
 
     def _attach_volume(self, worker: LocalPod, program: HAProxyProgram) -> None:
         """Links `folder` to the pod's volume, and creates the object that configures HAProxy there."""
-        # The volume is mounted only in the mount namespace of the spawner, the containers' parent process.
-        # `spawner_root` is /proc/self/fd/N, where N is our descriptor of that namespace's root directory, or
-        # "" if we share the namespace. Replace `self` with our pid, so the link works in subprocesses too.
+        # The volume is mounted only in the mount namespace of the spawner, the process that starts
+        # containers. `spawner_root` is the path prefix through which the agent reaches that namespace's
+        # files: /proc/self/fd/N for an open descriptor of its root, or "" if the agent is in the same
+        # namespace. `self` is replaced by the agent's pid, so that the link also works in other processes.
         root = self._context.runtime.spawner_root.replace("/proc/self", os.path.realpath("/proc/self"))
         self.folder.parent.mkdir(mode=0o711, exist_ok=True)
         self.folder.unlink(missing_ok=True)
         self.folder.symlink_to(f"{root}{worker.directory.volume(manifest.STATE_VOLUME).absolute()}")
-        # The pod may still have an older program than the machine.
+        # If HAProxy was upgraded on the machine after the pod was created, the pod may run the old version.
         version = min(program.version, manifest.version_of(worker.pod))
         self._configurator = self._make_configurator(self.folder, program.command, version)
         self._applied = None

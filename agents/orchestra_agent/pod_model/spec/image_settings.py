@@ -3,10 +3,10 @@
 The modules in `pods/containers` call this when they start a container. Two things are specific to Orchestra:
 
 - `orchestra push` builds an image from a folder of files. Without a base image, the result is a "pushed
-  folder": it contains only /app, and the container takes all other files from the node.
-- The node can tell a program where to listen, through the environment variables HOST and PORT.
+  folder": it contains only /app, and its container sees the node's own files at other paths, such as /usr.
+- The node agent can tell a program where to listen, through the environment variables HOST and PORT.
 
-An image that `orchestra push` has built has the label `labels.BUILT_BY` with the value `labels.PUSH`.
+`orchestra push` marks its images with the label `orchestra.dev/built-by=push` (`BUILT_BY` and `PUSH`).
 """
 
 import re
@@ -36,11 +36,11 @@ def image_variables(image: UnpackedImage, node_variables: Mapping[str, str]) -> 
 
 
 def kept_variables(image: UnpackedImage, variables: Mapping[str, str]) -> Mapping[str, str]:
-    """Returns those of `variables` that take precedence over the agent's generated HOSTNAME, HOST and PORT.
+    """Returns the image's variables that may override the HOSTNAME, HOST and PORT that the agent generates.
 
-    `variables` is the result of `image_variables`. Normally all of them take precedence: for example, a
-    Next.js image sets HOSTNAME=0.0.0.0 as the address to listen on. None does if `orchestra push` has built
-    the image, because its program expects the generated values, whatever its base image sets.
+    `variables` is the result of `image_variables`. For most images it is returned unchanged, because an image
+    may set HOSTNAME=0.0.0.0, for example, as the address to listen on. If `orchestra push` has built the
+    image, the result is empty: its program expects the generated values, whatever its base image sets.
     """
     is_pushed = is_pushed_folder(image) or image.config.labels.get(labels.BUILT_BY) == labels.PUSH
     return {} if is_pushed else variables
@@ -50,7 +50,7 @@ def expects_port_variables(container: core.Container, config: ImageConfig) -> bo
     """Returns whether a container's program may be written to read the variables HOST and PORT.
 
     That is assumed if the manifest refers to them or sets its own command, or if `orchestra push` has built
-    the image. Other programs should not get them, because they may mistake them for a database's address.
+    the image. Other programs should not get them: one might read HOST as the database to connect to.
     """
     texts = (*container.args, *(entry.value for entry in container.env))
     is_named = any("$(PORT" in text or "$(HOST" in text.replace("$(HOSTNAME)", "") for text in texts)
@@ -61,8 +61,8 @@ def listening_address(container: core.Container, pod_address: str) -> str:
     """Returns the value of HOST for an image's program in a pod with its own network namespace.
 
     If the manifest mentions HOST, the program may advertise the value to other pods, so it is the pod's
-    address. Otherwise it is the wildcard address, because a server that binds to $HOST would not be reachable
-    on localhost if it got the pod's address.
+    address. Otherwise it is the wildcard address, so that a server that binds to $HOST also answers on
+    localhost.
     """
     texts = (*container.command, *container.args, *(entry.value for entry in container.env))
     if any(re.search(r"\bHOST\b", text) for text in texts):

@@ -38,7 +38,7 @@ class MeasuredUsage:
 
     @property
     def verb_phrase(self) -> str:
-        """The measurement as words that follow the pods in a sentence, such as `has used at most 90Mi`."""
+        """A phrase such as `has used at most 90Mi`, for a sentence whose subject is the measured pods."""
         amount = amount_text(self.resource, self.amount)
         are_many = self.pods > 1
         if self.is_peak:
@@ -48,8 +48,9 @@ class MeasuredUsage:
     @property
     def text(self) -> str:
         """A clause about a workload, such as `its 2 running replicas have used at most 90Mi`."""
-        # For a single pod the number is dropped: "its running replica".
-        return f"its {count_text(self.pods, 'running replica').removeprefix('1 ')} {self.verb_phrase}"
+        # `count_text` returns "2 running replicas" or "1 running replica".
+        replicas = count_text(self.pods, noun="running replica").removeprefix("1 ")
+        return f"its {replicas} {self.verb_phrase}"
 
 
 def measured_usage(resource: str, pods: Iterable[core.Pod], usages: Usages) -> MeasuredUsage | None:

@@ -1,8 +1,8 @@
 """A filter plugin of the scheduler for the isolation that a pod's security context requires.
 
-Unlike in Kubernetes, not every node can run every pod: its container runtime may lack Linux namespaces, and
-its agent (Orchestra's kubelet) may run without root. Agents publish their abilities as node labels. A
-PodShape has the fields of a pod that affect scheduling, and its `isolation` lists the required features. A
+Unlike in Kubernetes, not every node can run every pod: some nodes run containers without Linux namespaces,
+and a node's agent (Orchestra's kubelet) may run without root. Agents publish their abilities as node labels.
+A PodShape has the fields of a pod that affect scheduling, and its `isolation` lists the required features. A
 NodeView is the scheduler's model of a node.
 """
 
@@ -26,11 +26,11 @@ class NodeIsolation:
         if not shape.isolation:
             return None
         labels = node.labels
-        # RUNTIME_LABEL names the node's container runtime. The other two labels limit runAsUser on a node
-        # whose agent runs without root: USER_LABEL=1000 and IDS_LABEL=500 allow the IDs 1000 and 0 to 499.
-        missing = first_unmet_requirement(
-            shape.isolation, *(labels.get(key, "") for key in (RUNTIME_LABEL, USER_LABEL, IDS_LABEL))
-        )
+        runtime = labels.get(RUNTIME_LABEL, "")
+        # If the agent runs without root, runAsUser must be the agent's own user ID or below this limit.
+        agent_user_id = labels.get(USER_LABEL, "")
+        user_id_limit = labels.get(IDS_LABEL, "")
+        missing = first_unmet_requirement(shape.isolation, runtime, agent_user_id, user_id_limit)
         # A pod with `hostUsers: false` needs a user namespace, which only nodes with USER_NAMESPACES_LABEL
         # offer. A node without RUNTIME_LABEL has not published its abilities, and is not rejected for this.
         if (

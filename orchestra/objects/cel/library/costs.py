@@ -1,8 +1,8 @@
 """Kubernetes' cost formulas for CEL, shared by the compile-time estimate and by the evaluation.
 
 Kubernetes assigns almost no cost to some slow operations, such as parsing a URL. So Orchestra also limits a
-second counter, called "work" (see `cel/budget.py`). The two wrappers at the end turn a parser into a CEL
-function that counts each call as work.
+second counter, called "work", in which one unit is about the effort of visiting one value. The two wrappers
+at the end turn a parser into a CEL function that adds to this counter in each call.
 
 A Function implements a CEL function, and is called as `function(run, *cel_arguments)`. `run` is an EvalRun:
 the state of one evaluation, including the cost and the work that it may still spend.
@@ -16,11 +16,11 @@ from orchestra.objects.cel.budget import EvalRun
 from orchestra.objects.cel.errors import EvalError
 from orchestra.objects.cel.library.overloads import Function
 
-# The costs of creating a list, of creating a map, and of an authorizer's `check()`.
+# The costs of creating a list, of creating a map, and of `check()` in Kubernetes' CEL library `authorizer`.
 LIST_COST: Final = 10
 MAP_COST: Final = 30
 CHECK_COST: Final = 350_000
-# The work of parsing a URL, an address or a time.
+# The units of work for parsing a string such as a URL, in addition to those for its length.
 PARSING_WORK: Final = 20
 
 

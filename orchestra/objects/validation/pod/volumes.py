@@ -4,9 +4,14 @@ The volume types that only pods have are checked here. `volume_sources.py` check
 PersistentVolumes have too.
 
 `errors` collects the violations. Its `check` and `check_required` apply a syntax check from `names`, and
-return whether the value passes. A *lenient* error rejects a write through the REST API, but is only a warning
-for a write through the more tolerant gRPC API. After `with_kubernetes_path(ours, theirs)`, REST clients get
-an error about the field path `ours` under the path `theirs`, where Kubernetes reports it.
+return whether the value passes.
+
+`errors.lenient` is for rules that the earlier release Orchestra 0.4.0 did not enforce. Such an error rejects
+a write through the Kubernetes REST API. In Orchestra's own gRPC API it is only a warning, so that existing
+manifests keep working.
+
+Kubernetes reports some errors at a less exact field path. `errors.with_kubernetes_path(exact, reported)`
+returns a collector that replaces the first path with the second in errors for REST clients.
 """
 
 from collections.abc import Iterable
@@ -44,8 +49,8 @@ def validate_volumes(errors: FieldErrors, spec: core.PodSpec, path: str) -> dict
     types: dict[str, str] = {}
     for index, volume in enumerate(spec.volumes):
         item_path = f"{path}.volumes[{index}]"
-        # Orchestra 0.4.0, an earlier release, checked less, and ran a pod with an invalid volume if no
-        # container mounted it. For such a volume, `validate_source` makes the newer checks' errors lenient.
+        # Orchestra 0.4.0 ran a pod with an invalid volume if no container mounted that volume. For such a
+        # volume, `validate_source` reports lenient errors for the rules that were added since.
         ran_in_0_4 = volume.name not in mounted
         if errors.check_required(f"{item_path}.name", volume.name, names.dns_label) and volume.name in types:
             errors.duplicate(f"{item_path}.name", volume.name)
@@ -98,11 +103,12 @@ def _validate_pod_only_source(errors: FieldErrors, name: str, source: Any, path:
 
 
 def _validate_claim_template(errors: FieldErrors, source: core.EphemeralVolumeSource, path: str) -> None:
-    """Checks an ephemeral volume. Errors in its spec are never lenient, since its pod could never start."""
+    """Checks the volumeClaimTemplate of an ephemeral volume."""
     if not source.HasField("volumeClaimTemplate"):
         errors.required(path)
         return
     validate_template_metadata(errors.lenient, source.volumeClaimTemplate.metadata, f"{path}.metadata")
+    # These errors are not lenient, because a pod with an invalid claim spec could never start.
     validate_claim_spec(errors, source.volumeClaimTemplate.spec, f"{path}.spec")
 
 
@@ -180,7 +186,7 @@ def _validate_projected(errors: FieldErrors, source: core.ProjectedVolumeSource,
 def _validate_trust_bundle(errors: FieldErrors, wanted: core.ClusterTrustBundleProjection, path: str) -> None:
     if not wanted.name:
         errors.check_required(
-            f"{path}.signerName", wanted.signerName, names.signer_name, "unless name is set"
+            f"{path}.signerName", wanted.signerName, names.signer_name, detail="unless name is set"
         )
         validate_label_selector(errors, wanted.labelSelector, f"{path}.labelSelector")
     elif wanted.signerName or wanted.HasField("labelSelector"):

@@ -1,7 +1,7 @@
-"""Counts each pod of a Job exactly once as a success or a failure, even if a master fails at any point.
+"""Counts each pod of a Job exactly once as a success or a failure, even if the controller crashes.
 
-This is Kubernetes' job tracking with finalizers. The Job controller calls it in each reconcile, through the
-function `plan` in `jobs.py` of this folder. Counting a pod that has ended takes three writes:
+This is Kubernetes' job tracking with finalizers. The Job controller calls it in each reconcile. Counting a
+pod that has ended takes three writes:
 
 1. Its uid is added to status.uncountedTerminatedPods.
 2. Its tracking finalizer is removed, after which the pod may disappear.
@@ -15,7 +15,8 @@ which is not counted), or for a failed pod an action of podFailurePolicy: COUNT,
 IGNORE. `counts_as_failed` is true for the first three actions.
 
 With backoffLimitPerIndex, a pod's annotations say how often its completion index has failed before.
-`earlier_failures` reads them as the pair (counted, ignored). `PodEnding.failures` adds the pod's own failure.
+`earlier_failures` reads them as a pair: the failures that used up a retry, and those with the verdict IGNORE.
+`PodEnding.failures` is the same pair, after adding the pod's own failure.
 
 `Indexes` is a set of completion indexes, and its method `below` returns those that are less than a limit.
 """
@@ -114,7 +115,8 @@ def _failures_awaiting_retry(
 ) -> dict[int, PodEnding]:
     """Returns the last failed pod of each index that has no replacement pod yet.
 
-    A replacement is a pod of the same index whose annotations already include that failure.
+    A replacement is a pod of the same index whose `earlier_failures` have reached the failed pod's
+    `failures`.
     """
     last = {
         index: ending
@@ -134,8 +136,8 @@ def write_tally(
 ) -> list[core.Pod]:
     """Writes the tally into `status`, which must be the caller's own copy.
 
-    Returns the pods whose finalizer is to be removed once that status is stored. `may_retry` is whether
-    failed indexes may still get another pod.
+    Returns the pods whose finalizer is to be removed once that status is stored. `may_retry` is False once
+    the Job's outcome is decided. Then even the pods in `tally.awaiting_retry` lose their finalizer.
     """
     indexed = jobs.is_indexed(job.spec)
     uncounted = status.uncountedTerminatedPods

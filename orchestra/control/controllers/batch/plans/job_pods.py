@@ -1,12 +1,12 @@
 """The pods of a Job: how one is built, how its end is counted, and how long its replacement has to wait.
 
-The Job controller and `jobs.py` in this package, which makes its decisions, call these pure functions. An
-*index* is the completion index of a pod in an Indexed Job. The constants `jobs.INDEX*`, from another module
-named `jobs`, are Kubernetes' annotation keys for the index and its failure counts. Times are seconds since
+The Job controller calls these pure functions. An *index* is the completion index of a pod in an Indexed Job.
+The constants `jobs.INDEX*` are Kubernetes' annotation keys for the index and its failure counts. A failure is
+*counted* if it uses up a retry, and *ignored* if the podFailurePolicy says Ignore. Times are seconds since
 the epoch.
 
 A pod `is_active` if it is neither finished nor being deleted. It `has_ended` if it has succeeded or failed,
-or if it is deleted and only finalizers keep it.
+or if it is being deleted and its deletionGracePeriodSeconds is 0, so that it waits only for its finalizers.
 """
 
 from collections.abc import Iterable
@@ -25,9 +25,9 @@ from orchestra.pb import batch, core
 STOPPED = "orchestra.dev/stopped-by-job"
 
 _INDEX_VARIABLE = "JOB_COMPLETION_INDEX"
-# The back-off after the first failure. It doubles with each further round of failures.
+# The back-off after the first failure. It doubles with each consecutive failure (see `FailureStreak`).
 _RETRY_SECONDS = 10
-# The first back-off for a deleted pod. It has not failed by itself, so a retry may well succeed at once.
+# The first back-off if the pod was deleted. That does not suggest a broken program, so the wait is shorter.
 _RETRY_DELETED_SECONDS = 1
 _RETRY_SECONDS_MAX = 360
 # A container's finish time that is further in the future than this is ignored.
@@ -82,8 +82,8 @@ def mark_stopped(pod: core.Pod) -> bool:
 def blocks_replacement(job: batch.Job, pod: core.Pod) -> bool:
     """Whether the replacement of a deleted pod has to wait until that pod has stopped.
 
-    That is so with the podReplacementPolicy Failed, and for a "fenced" pod: one whose annotation says that it
-    must never run at the same time as its replacement.
+    That is so with the podReplacementPolicy Failed, and for a pod that `is_fenced`: Orchestra's annotation
+    `orchestra.dev/at-most-one` forbids such a pod to run at the same time as its replacement.
     """
     return job.spec.podReplacementPolicy == "Failed" or is_fenced(pod)
 
@@ -187,7 +187,7 @@ def _ended_at(pod: core.Pod, now: int) -> int:
     metadata = pod.metadata
     deleted = metadata.deletionTimestamp.seconds - metadata.deletionGracePeriodSeconds
     exits = (status.state.terminated.finishedAt.seconds for status in _container_statuses(pod))
-    # A node whose clock has just been set may report any time.
+    # Ignore finish times in the future, which a node with a wrong clock can report.
     past = (time for time in exits if time <= now + _CLOCK_ERROR_SECONDS)
     return max(metadata.creationTimestamp.seconds, deleted, *past)
 
@@ -206,13 +206,14 @@ class FailureStreak:
     """
 
     rounds: int = 0
-    # When the pod that began the last round ended. Pods that were created before then belong to that round.
+    # When the first failure of the last round happened. If a pod that already existed then fails too, that
+    # does not begin a new round.
     failed_at: int = 0
     # The earliest time at which new pods may be created.
     retry_at: int = 0
 
     def after(self, endings: Iterable[PodEnding], now: int) -> "FailureStreak":
-        """Returns the streak after these endings. A failure that is passed a second time adds nothing."""
+        """Returns the streak after these endings. Passing the same failed pod again does not add a round."""
         streak = self
         for ending in sorted(endings, key=lambda each: _ended_at(each.pod, now)):
             pod = ending.pod

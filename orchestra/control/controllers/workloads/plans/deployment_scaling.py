@@ -5,11 +5,8 @@ They change only the `size` and the annotations of *drafts*, which are working c
 *new* ReplicaSet has the Deployment's current template, and all others are *old*. A ReplicaSet is *active* if
 its size is above 0. `wanted_replicas` returns an object's spec.replicas.
 
-`annotate_sizes` records two numbers in a ReplicaSet's annotations when it is scaled: the Deployment's
-spec.replicas as DESIRED_REPLICAS, and that plus maxSurge as MAX_REPLICAS. `annotated_number` reads one.
-
-A ReplicaSet's available pods are counted only up to its size, because its status may still include pods that
-an earlier reconcile has scaled away.
+When a ReplicaSet is scaled, it gets two annotations: DESIRED_REPLICAS is the Deployment's spec.replicas at
+that time, and MAX_REPLICAS is that plus maxSurge. `annotated_number` reads one, or returns None.
 
 Source: Kubernetes' pkg/controller/deployment (rolling.go, sync.go, util/deployment_util.go).
 """
@@ -68,7 +65,7 @@ class ReplicaSetDraft:
 
     @property
     def available(self) -> int:
-        """How many available pods the ReplicaSet keeps at its planned size."""
+        """The number of available pods, without those above the planned size, which will be deleted."""
         return min(self.size, self.original.status.availableReplicas)
 
 
@@ -124,8 +121,8 @@ def new_size(
     if size >= replicas:
         return replicas
     if not all(draft.has_current_status for draft in drafts if draft is not new):
-        # A ReplicaSet that was just scaled down may have more pods than its size and its outdated status
-        # show.
+        # An old ReplicaSet's status is outdated, so its number of pods is unknown. Adding pods now could
+        # exceed maxSurge.
         return size
     surge_headroom = replicas + max_surge(deployment) - sum(draft.pods_max for draft in drafts)
     return size + max(0, min(surge_headroom, replicas - size))
@@ -154,8 +151,8 @@ def scale_down_old(deployment: apps.Deployment, old: Sequence[ReplicaSetDraft], 
 def is_scaling(deployment: apps.Deployment, drafts: Iterable[ReplicaSetDraft]) -> bool:
     """Whether the Deployment's spec.replicas has changed since an active ReplicaSet was last scaled.
 
-    It is False for Recreate with several active ReplicaSets, because that strategy scales the old ones down
-    and the new one up, never in proportion.
+    With the strategy Recreate and several active ReplicaSets, it is always False. Recreate scales the old
+    ReplicaSets to 0, so there are no replicas to distribute among them.
     """
     replicas = wanted_replicas(deployment)
     active_drafts = active(drafts)
@@ -235,8 +232,8 @@ def _proportion(deployment: apps.Deployment, draft: ReplicaSetDraft, to_add: int
     if draft.size == 0 or remaining == 0:
         return 0
     share = _fraction(deployment, draft)
-    # `share` can have the wrong sign, for example if the ReplicaSet was adopted and its MAX_REPLICAS is that
-    # of its previous Deployment. No ReplicaSet may grow while the total shrinks, or the reverse.
+    # No ReplicaSet may grow while the total shrinks, or the reverse. `share` can have the wrong sign if the
+    # annotation MAX_REPLICAS is wrong, for example because another Deployment used to own the ReplicaSet.
     return max(0, min(share, remaining)) if to_add > 0 else min(0, max(share, remaining))
 
 

@@ -41,7 +41,7 @@ _NO_CONFLICT: Final = ConditionValue(False, "NoConflicts", "The listener is dist
 class Listener:
     """A validated listener.
 
-    Equality covers only the fields on which routes depend, so that other changes do not re-plan the routes.
+    Equality covers only the fields that affect the attached routes, which are recomputed if those change.
     """
 
     name: str
@@ -52,14 +52,14 @@ class Listener:
     kinds: tuple[str, ...] = ()
     # The namespaces whose routes may attach: "Same", "All", or a label selector. NOTHING matches none.
     namespaces: str | Selector = NOTHING
-    # The names of the "fronts" that serve its routes. A front is a port on which the proxies listen.
+    # The names of the proxies' listening ports ("fronts") that serve its routes, such as "nodes/443".
     fronts: tuple[str, ...] = ()
     # Its conditions Accepted, Conflicted and ResolvedRefs. The defaults are those of a valid listener.
     accepted: ConditionValue = field(default=_ACCEPTED, compare=False)
     conflicted: ConditionValue = field(default=_NO_CONFLICT, compare=False)
     resolved: ConditionValue = field(default=RESOLVED, compare=False)
     certificates: Sequence["CheckedCertificate"] = field(default=(), compare=False)
-    # If an HTTPS listener lacks a usable certificate: its condition Programmed, with the status False.
+    # Set only if an HTTPS listener lacks a usable certificate. It is reported as Programmed=False.
     certificate_error: ConditionValue | None = field(default=None, compare=False)
 
     @property
@@ -149,8 +149,8 @@ def _allow_routes(listener: Listener, allowed: Json) -> None:
             raise BadRequest("it is missing")
         if len(str(selector)) > _SELECTOR_LENGTH_MAX:
             raise BadRequest(f"it has more than {_SELECTOR_LENGTH_MAX} characters")
-        # `decode` converts the JSON to a protobuf message.
-        listener.namespaces = selector_from(decode(meta.LabelSelector, selector).message)
+        selector_message = decode(meta.LabelSelector, selector).message
+        listener.namespaces = selector_from(selector_message)
     except BadRequest as error:
         message = f"The selector of allowedRoutes is not valid: {error.message}"
         listener.accepted = ConditionValue(False, "UnsupportedValue", message)
@@ -178,7 +178,7 @@ def _resolve_certificates(
         if not secrets:
             raise UnresolvedReference("InvalidCertificateRef", "An HTTPS listener needs tls.certificateRefs")
         for secret in secrets:
-            # A Secret in another namespace needs a ReferenceGrant.
+            # This raises if the Secret is in another namespace and no ReferenceGrant allows its use.
             inputs.check_grant(gateway.ref, secret)
             if secret.kind != "Secret":
                 raise UnresolvedReference(

@@ -16,13 +16,13 @@ from orchestra.objects.syntax.json_values import load_json
 Json = dict[str, Any]
 
 GROUP: Final = "admission.k8s.io"
-# A response may have twice the size of the request, which some webhooks echo, plus this many bytes.
+# A response may have this many bytes plus twice the size of the request, which some webhooks send back.
 RESPONSE_BYTES: Final = 3 << 20
 # JSON with more commas and opening brackets than this is not parsed: that would take too long.
 JSON_DELIMITERS_MAX: Final = 300_000
 ANNOTATIONS_MAX: Final = 64
 WARNINGS_MAX: Final = 32
-# As in Kubernetes, if the warnings together exceed the first limit, each is truncated to the second.
+# As in Kubernetes, if the warnings together are longer than _WARNINGS_CHARS_MAX, each of them is truncated.
 _WARNINGS_CHARS_MAX: Final = 4096
 _CUT_WARNING_CHARS: Final = 256
 _TEXT_CHARS_MAX: Final = 16 << 10
@@ -63,8 +63,9 @@ def encode_review(version: str, uid: str, request: Json, obj: bytes, old: bytes)
 def decode_response(body: bytes, name: str, version: str, uid: str, *, is_mutating: bool) -> ReviewResponse:
     """Decodes the response of the webhook `name` to the review `uid`. Raises: InvalidResponse."""
     try:
-        # `large_json` is like `json`, but in a worker thread it does not hold the GIL for a whole document.
-        review = large_json.loads(_check_value_count(body, "the answer").decode(errors="replace"))
+        _check_value_count(body, subject="the answer")
+        # `large_json` is like `json`, but lets other threads run while it parses a large document.
+        review = large_json.loads(body.decode(errors="replace"))
     except (BadRequest, ValueError, RecursionError) as error:
         why = "it is nested too deeply" if isinstance(error, RecursionError) else error
         raise InvalidResponse(f"failed to call webhook: cannot read the answer: {why}") from None
@@ -84,16 +85,15 @@ def decode_response(body: bytes, name: str, version: str, uid: str, *, is_mutati
         None if _field(response, "allowed", bool) else _refusal(name, _field(response, "status", dict)),
         patch if is_mutating else b"",
         _warnings(_field(response, "warnings", list)),
-        [(f"{name}/{_safe_string(key, 63)}", _safe_string(value)) for key, value in annotations],
+        [(f"{name}/{_safe_string(key, chars_max=63)}", _safe_string(value)) for key, value in annotations],
     )
 
 
 def parse_patch_operations(patch: bytes, values_max: int) -> list[Any]:
     """Parses a response's JSON patch of at most `values_max` JSON values. Raises: InvalidResponse."""
     try:
-        operations, _duplicate_keys = load_json(
-            _check_value_count(patch, "the patch"), "the patch", values_max
-        )
+        _check_value_count(patch, subject="the patch")
+        operations, _duplicate_keys = load_json(patch, subject="the patch", values_max=values_max)
         if operations is not None and not (
             isinstance(operations, list) and all(isinstance(each, dict) for each in operations)
         ):
@@ -103,10 +103,10 @@ def parse_patch_operations(patch: bytes, values_max: int) -> list[Any]:
     return operations or []
 
 
-def _check_value_count(data: bytes, subject: str) -> bytes:
+def _check_value_count(data: bytes, subject: str) -> None:
+    """Raises BadRequest if JSON text has too many values to parse. `subject` names the text in the error."""
     if len(data) > JSON_DELIMITERS_MAX and sum(map(data.count, (b",", b"[", b"{"))) > JSON_DELIMITERS_MAX:
         raise BadRequest(f"{subject} has more than {JSON_DELIMITERS_MAX} values")
-    return data
 
 
 def _check_v1(review: Json, response: Json, uid: str, has_patch: bool, is_mutating: bool) -> None:
@@ -132,8 +132,8 @@ def _check_v1(review: Json, response: Json, uid: str, has_patch: bool, is_mutati
 
 
 def _refusal(name: str, given: Json) -> ApiError:
-    """Returns the error for a denial. The REST API sends the webhook's own code and reason to the client."""
-    reason = _safe_string(_field(given, "reason", str), 1024)
+    """Returns the error for a denial. `given` is the Status object in the webhook's response."""
+    reason = _safe_string(_field(given, "reason", str), chars_max=1024)
     code = _field(given, "code", int)
     why = _safe_string(_field(given, "message", str)) or reason
     message = f'admission webhook "{name}" denied the request' + (
@@ -153,7 +153,7 @@ def _refusal(name: str, given: Json) -> ApiError:
     # Inside Orchestra, every denial is Forbidden, so that no controller mistakes a webhook's 404 or 409 for a
     # missing object or a conflict. The exception is 429, after which a node drain retries an eviction.
     error = (TooManyRequests if code == 429 else Forbidden)(message)
-    # The Status with the webhook's own code and reason, for the REST API.
+    # The REST API sends this Status to its client instead of the error's own code and reason.
     error.given_status = status
     return error
 
