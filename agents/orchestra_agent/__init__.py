@@ -9,8 +9,8 @@ to stay small enough for a Raspberry Pi.
 
 import sys
 
-# Importing `orchestra` installs an import hook that keeps the old names of renamed modules importable (see
-# `orchestra.moved`). That is skipped under `python -S`, with which the agent starts the parent process of all
-# containers. That process is in this package too, and must import nothing but the standard library.
+# Importing `orchestra` makes imports of renamed modules work under their old names (see `orchestra.moved`).
+# The spawner, the helper process that starts containers, must not import it: it is part of this package, but
+# may use only the standard library. It is recognized by `no_site`, since it runs with `python -S`.
 if not sys.flags.no_site:
     import orchestra  # noqa: F401

@@ -8,9 +8,9 @@ the budget is spent, `yield_if_due` waits for a later iteration. There are three
 - one for informer caches and the scheduler, because all other work depends on them;
 - one for long responses to API calls, so that they do not queue behind controllers.
 
-Every write to the cluster's store causes a watch event, and the informer caches may need more time to process
-that event than the writer needed for the write. A busy controller would then leave the caches further and
-further behind. So general bulk work almost stops while the caches are behind.
+A busy controller can write objects faster than the informer caches can process the resulting watch events.
+The caches would then fall further and further behind. So general bulk work almost stops while they are
+behind.
 """
 
 import asyncio
@@ -24,8 +24,8 @@ from orchestra.base.steps import Steps
 
 T = TypeVar("T")
 
-# Each budget's time in one iteration. It is this short because the three budgets add up, and because handling
-# the store's response to a write later takes about as long as the step that sent it, which doubles the cost.
+# Each budget's time in one iteration. It is this short because the three budgets add up, and because a step
+# that sends a write to the store causes about the same amount of work later, when the response arrives.
 SLICE_SECONDS: Final = 0.003
 # Each budget's steps in one iteration, until `use_timed_budgets` is called. Tests that simulate a cluster
 # never call it: they count steps and read no clock, so that they are deterministic.
@@ -51,13 +51,14 @@ class _Budget:
         # Whether the budget is SLICE_SECONDS, and not SLICE_STEPS.
         self.is_timed = False
         self.waiting: deque[asyncio.Future[None]] = deque()
-        # Tasks that were woken in this iteration but found the budget spent. They go to the front of
-        # `waiting`.
+        # Tasks that were woken in this iteration but found the budget spent. `_renew` puts them back at the
+        # front of `waiting`.
         self.woken_too_late: list[asyncio.Future[None]] = []
         # The steps that were requested in this iteration.
         self._steps = 0
         # The `time.monotonic()` at which this iteration's timed budget is spent.
         self._deadline = 0.0
+        # Whether a call of `_renew` is scheduled.
         self._is_renewal_due = False
 
     def take_step(self) -> bool:
@@ -111,7 +112,7 @@ def _current_budgets() -> _Budgets:
 
 
 def use_timed_budgets() -> None:
-    """Makes this event loop's budgets count time instead of steps. A daemon calls it when it starts."""
+    """Makes this event loop's budgets count time instead of steps. The control plane calls it at start."""
     for budget in _current_budgets():
         budget.is_timed = True
 
@@ -149,7 +150,7 @@ async def iterate_time_sliced(items: Iterable[T]) -> AsyncIterator[T]:
 
 
 async def run_time_sliced(steps: Steps[T]) -> T:
-    """Runs a generator to its end, calls `yield_if_due` wherever it yields, and returns its return value."""
+    """Runs the generator `steps` to its end, with `yield_if_due` at each yield. Returns its return value."""
     while True:
         try:
             next(steps)

@@ -24,8 +24,8 @@ _FILE_BYTES_MAX: Final = 1 << 20
 class Credentials(NamedTuple):
     """How a client authenticates the server and itself.
 
-    Without any credentials, a client uses no TLS. That works for a cluster without authentication. By default
-    it also works on a master's own machine, for root and for the Unix user that the master runs as.
+    Without any credentials, a client uses no TLS. A cluster without authentication accepts such a client. By
+    default, so does a master if the client runs on the same machine, as root or as the master's Unix user.
 
     authorities, certificate, key: the trusted CA certificates, the client certificate and its key, as PEM.
     token, token_file: a bearer token, or a file with one. The file is read for each call, since a pod's token
@@ -77,7 +77,7 @@ class Credentials(NamedTuple):
     ) -> "Credentials":
         """Returns a copy with the values of flags or environment variables. Empty arguments change nothing.
 
-        A certificate or a token replaces the whole identity, and keeps only the CA certificates.
+        A new certificate or token discards all existing fields except the CA certificates.
 
         Raises: OrchestraError.
         """
@@ -137,10 +137,11 @@ def find_credentials(
                 raise
             # A system service may have inherited the HOME of a user whose files it cannot read. Continue with
             # an empty configuration.
-            config = Config("")
+            config = Config(path="")
     found = credentials_of_context(_context_for(target, config, environment))
     folder = environment.get(service_account_files.FOLDER_VARIABLE)
-    if folder and not any(found):
+    has_credentials = any(found)
+    if folder and not has_credentials:
         authorities = pod_file(service_account_files.CA_FILE, environment).encode()
         found = Credentials(authorities, token_file=f"{folder}/{service_account_files.TOKEN}")
     names = ("CA_FILE", "CERT_FILE", "KEY_FILE", "TOKEN")
@@ -150,19 +151,19 @@ def find_credentials(
 def _context_for(target: str, config: Config, environment: Mapping[str, str]) -> Context:
     """Returns a context that has one of the addresses in `target`, or else the current context.
 
-    The fallback is safe, because a token is sent to another machine only after the context's CA has verified
-    the server.
+    The current context may be for another cluster. Its token cannot leak to another machine, because it is
+    sent there only if the server's certificate is signed by the context's CA.
     """
     addresses = set(target.replace(" ", "").split(","))
     current = config.contexts.get(config.current, Context())
     for context in (current, *config.contexts.values()):
         if addresses.intersection((context.server or DEFAULT_SERVER).replace(" ", "").split(",")):
             return context
-    # The cluster that `orchestra up` starts on this machine has no context. It must work even if the current
-    # context is for a remote cluster.
+    # `orchestra up` starts a cluster on this machine without adding a context to the file. So loopback
+    # addresses get no credentials, and not those of the current context, which may be for a remote cluster.
     is_local_cluster = all(map(is_loopback, addresses)) and not environment.get("ORCHESTRA_CONFIG")
     return Context() if is_local_cluster else current
 
 
-# An alias for programs that use the name of an earlier release.
+# The function's name in an earlier release, which users' programs may still import.
 of_context = credentials_of_context

@@ -5,9 +5,9 @@ prints a link with the session's single-use sign-in code. A browser does not tru
 authority, so the link leads to a relay on 127.0.0.1, which this command runs and which connects to a ready
 master over TLS. With --url, the link leads to the user's own reverse proxy instead, and no relay is needed.
 
-The argument `session` is unrelated to the browser session. It represents this run of the command: it has the
-parsed flags (`options`), the connection settings in effect (`settings`) and the API client. Its `print_line`
-writes to standard output, and its `warn` to standard error.
+The parameter `session` represents this run of the command, and is unrelated to the browser session. It has
+the parsed flags (`options`), the connection settings in effect (`settings`) and the API client. Its
+`print_line` writes to standard output, and its `warn` to standard error.
 """
 
 import asyncio
@@ -75,7 +75,7 @@ async def _dashboard(session: Session) -> int:
         session.warn(_LINK_NOTICE.format(user=user))
         return 0
     masters = await reachable_master_addresses(session)
-    # UNSECURED is the identity of a caller in a cluster without TLS, which has no CA certificates.
+    # In a cluster without TLS, the master reports every caller as the user UNSECURED. There is no CA then.
     authorities = b"" if user == UNSECURED.name else await client.authorities()
     try:
         # HOST is 127.0.0.1.
@@ -89,12 +89,14 @@ async def _dashboard(session: Session) -> int:
         origin = f"http://{HOST}:{listener.getsockname()[1]}"
         link = sign_in_link(f"{origin}/dashboard/", browser_session.code, namespace)
         try:
-            # A master requires no credentials from a local process of its own Unix user, as this may be. But
-            # any local user can connect through the relay, so `marked_as_relay` makes masters require them.
+            # A master accepts connections without credentials from processes of its own Unix user on its own
+            # machine. Through the relay, every local user could get that access. `marked_as_relay` makes
+            # masters require credentials on this process's connections.
             with marked_as_relay(), on_signals(("SIGTERM", "SIGHUP"), task.cancel):
-                # On Linux, every user can read the browser's arguments. So it is started with the relay's
-                # path /open (OPEN_PATH), which redirects to the secret link: once, and only for our own uid.
-                relay = BrowserRelay(masters, authorities, link if IS_LINUX else "")
+                # On Linux, every user can read the browser's command line, so the secret link must not be in
+                # it. The browser gets the relay's URL with OPEN_PATH (/open) instead. The relay redirects
+                # that to `link`, only once and only for a process of our own Unix user.
+                relay = BrowserRelay(masters, authorities, link=link if IS_LINUX else "")
                 session.print_line(link)
                 session.warn(f"{_LINK_NOTICE.format(user=user)} Ctrl-C signs it out.")
                 # Both run concurrently until one of them fails or a signal cancels this task.
@@ -118,7 +120,7 @@ async def _open_browser(session: Session, address: str) -> None:
 
 
 async def _sign_out(session: Session, browser_session_id: str) -> None:
-    """Ends the browser's session while the relay still holds its port.
+    """Ends the browser's session. Call it before the relay's listening socket is closed.
 
     Otherwise the browser would send its valid token to the next process that listens on that port.
     """

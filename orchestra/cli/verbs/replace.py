@@ -40,7 +40,7 @@ async def _replace(session: Session) -> int:
     loaded = await load_with_custom_kinds(session, filenames(session), validate=session.options.validate)
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to replace")
-    # Objects without a namespace get the current one. If that was given with -n, none may name another.
+    # Objects without a namespace get the current one. With -n, an object in another namespace is an error.
     set_namespaces(loaded.objects, session.settings.namespace, session.settings.is_namespace_explicit)
     session.warn_all(loaded.warnings)
     failures = [*loaded.problems]
@@ -76,7 +76,8 @@ async def _replace_object(
         # the object's kind, namespace and name.
         obj.metadata.resourceVersion = (await session.client.get(*target_of(obj))).metadata.resourceVersion
     write = session.client.create if recreates else session.client.update
-    # `write_manifest` calls the function, and adds the file and the line to the server's validation errors.
+    # `write_manifest` sends the object by calling the lambda. It adds the manifest's file name and line
+    # number to any validation errors from the server.
     return await write_manifest(
         session, loaded, obj, lambda dry_run: write(obj, dry_run=dry_run), dry_run=changes.is_server_dry_run
     )
@@ -108,7 +109,7 @@ COMMANDS = (
             RECURSIVE,
             DRY_RUN,
             OUTPUT,
-            MANAGED_FIELDS,
+            MANAGED_FIELDS,  # --show-managed-fields
             FIELD_MANAGER,
             VALIDATE,
             Flag("force", "Delete the resource at once, and create it again.", type="bool"),

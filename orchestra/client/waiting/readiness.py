@@ -47,8 +47,8 @@ async def wait_for_object(
 
     `show` gets transient progress lines, and `say` gets messages that should stay on the screen.
 
-    Raises: OrchestraError after `seconds`, by default ROLLOUT_SECONDS. Progress of an image pull restarts
-    that time.
+    Raises: OrchestraError after `seconds`, by default ROLLOUT_SECONDS. The timeout starts again whenever an
+    image pull in the object's namespace receives more bytes.
     """
     seconds = seconds or ROLLOUT_SECONDS
     kind = kind_of(obj)
@@ -74,8 +74,8 @@ async def wait_for_object(
         show(f"{label}: waiting for a ready endpoint")
         return any(
             each.metadata.labels.get("kubernetes.io/service-name") == name
-            # `service_may_sleep` means that the Service's workload is scaled to zero when it is idle. It then
-            # counts as ready without endpoints, since a connection scales it up.
+            # Orchestra can scale an idle workload to zero, and up again when a client connects. The Service
+            # of such a workload (`service_may_sleep`) counts as ready without endpoints.
             and (
                 any(it.conditions.ready for it in each.endpoints)
                 or (service_may_sleep([each]) and not each.endpoints)
@@ -91,11 +91,12 @@ async def wait_for_object(
                 limit.reschedule(asyncio.get_running_loop().time() + seconds)
 
         async with asyncio.timeout(seconds) as limit:
-            # Watch the image pulls of all pods in the namespace: a web server, say, may not get ready until
-            # its database is pulled. The callbacks are for progress, for failures, and for new bytes.
-            pulls = PullReporter(show, say or show, extend_timeout).watch(client, namespace)
-            # Both run until one of them ends. None means that the watch has no timeout of its own.
-            await first_of(watch_objects_until(client, watched, namespace, is_done, None), pulls)
+            # Watch the image pulls of all pods in the namespace: a web server, say, may not get ready while
+            # the image of its database is still being pulled.
+            reporter = PullReporter(show=show, failed=say or show, advanced=extend_timeout)
+            pulls = reporter.watch(client, namespace)
+            # `first_of` runs both concurrently. When one ends, it cancels the other.
+            await first_of(watch_objects_until(client, watched, namespace, is_done, seconds=None), pulls)
 
     try:
         # `keeps_pods` is true for the workloads that keep a number of pods running, such as Deployments.
@@ -130,7 +131,7 @@ def _is_job_done(job: "batch.Job | None") -> bool:
 async def pod_network_obstacle(client: "Client") -> str:
     """Returns why some node cannot give pods their own IP addresses, or "" if all nodes can.
 
-    A node reports this in its condition PodNetwork, before its first pod starts.
+    Each node reports this in a node condition of the type PodNetwork, which only Orchestra has.
     """
     conditions = (each for node in (await client.list(NODE)).items for each in node.status.conditions)
     return next(

@@ -2,8 +2,8 @@
 
 A *session* is the long-lived gRPC stream from one node's agent to the leader (the master that runs the
 controllers). It begins with the agent's `Register` message, and ends when its `outbox`, the queue of messages
-for the agent, is closed. `hub.AgentHub` adds and removes sessions, and the *feeds*, which send agents the
-changes of objects, look them up. An *instance* is a random id that an agent chooses each time that it starts.
+for the agent, is closed. `hub.AgentHub` adds and removes sessions. An *instance* is a random id that an agent
+chooses each time that it starts.
 """
 
 from collections.abc import Iterator
@@ -19,7 +19,8 @@ from orchestra.pb import agent_v1_pb2 as agent
 
 # How long a new session of the same agent waits for its old one to end.
 REPLACE_SECONDS: Final = 5.0
-# How long the stream of a killed agent may still appear open while the restarted agent already connects.
+# How long to wait for a node's session to end before another agent is refused that node's name. If the old
+# agent was just killed, the leader needs a moment to notice that its stream is closed.
 NOTICE_SECONDS: Final = 0.2
 # A session remembers the instances of at most this many other agents that were refused its node's name.
 COMPETING_INSTANCES_MAX: Final = 16
@@ -51,7 +52,7 @@ class SessionTable:
             del self._sessions[session.node]
 
     async def reserve_name(self, register: agent.Register) -> str:
-        """Frees a node's name for a registering agent. Returns "", or the reason why that is not possible.
+        """Makes a node's name available to a registering agent. Returns "", or the reason why it cannot.
 
         An older session of the same agent, or of its predecessor on the same machine, is ended first.
         """
@@ -74,8 +75,8 @@ class SessionTable:
                 f'another agent named "{register.name}" is connected: give this one a name of its own '
                 "(--name), or stop the other"
             )
-        # With `is_replaced`, the leader assumes that the agent is still running although the old session
-        # ends. That is true if the same agent process has reconnected, but not if the agent has restarted.
+        # If the same agent process has reconnected, the end of its old session must not be taken as a sign
+        # that the agent has stopped. `is_replaced` prevents that.
         old.is_replaced = old.instance == register.instance
         old.outbox.close(Unavailable("the agent has dialled again: this session is over"))
         if not await old.wait_until_ended(REPLACE_SECONDS):
@@ -85,10 +86,10 @@ class SessionTable:
         return ""
 
     def is_displaced(self, register: agent.Register) -> bool:
-        """Whether the registering agent has lost its node's name to another agent that is certainly alive.
+        """Whether the registering agent's node name is in use by another agent that is certainly alive.
 
-        That is so if the connected agent has sent a message since the registering one was first refused. Two
-        machines then run under one name. Without such a message, the connected agent may be dead.
+        That is so if the connected agent has sent a message since `reserve_name` first refused the
+        registering one. Without such a message, the open session may belong to an agent that has died.
         """
         state = self._liveness.state(register.name)
         holder = self._sessions.get(register.name)

@@ -1,6 +1,6 @@
 """Decides whether a request to an image registry is sent again, and after which pause.
 
-The statuses and the number of attempts are those of containerd's resolver. It repeats a request at once,
+The retried statuses and the number of attempts are the same as in containerd. But containerd retries at once,
 whereas this client waits, and honors Retry-After. Source: RFC 9110 §10.2.3.
 """
 
@@ -30,7 +30,7 @@ def retry_after_seconds(headers: Mapping[str, str], now_s: float) -> float | Non
         return float(text)
     if (then_s := _time_s(text)) is None:
         return None
-    # Compare with the server's own date, because a machine without a clock battery may have any time.
+    # Compare with the server's own date, because this machine's clock may be wrong.
     return max(0.0, then_s - (_time_s(headers.get("Date", "")) or now_s))
 
 
@@ -62,8 +62,8 @@ class Retries:
         self._attempts_left -= 1
         pause_s = (self._busy_backoff if status in _BUSY else self._error_backoff).next_ms() / 1000
         if retry_after_s is not None and retry_after_s > self._seconds_left:
-            # That wait is too long. Retry once more after a short pause, so that this client succeeds
-            # wherever containerd's immediate retry would.
+            # That wait is too long. Ignore the header, as containerd does, and make one last attempt after
+            # the usual short pause.
             self._attempts_left = 1
         elif retry_after_s is not None:
             pause_s = max(retry_after_s, pause_s)

@@ -1,8 +1,8 @@
-"""Field documentation for minor protobuf messages of Namespaces, Events, workloads and certificate requests.
+"""Field documentation for types that are nested in Namespaces, Events, workloads and certificate requests.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself. The main texts for these kinds are in their modules in
-`orchestra.objects.strategies`.
+`orchestra explain` and the OpenAPI documents show these texts. The keys are the name of a protobuf message
+and then a field name. The field name "" describes the message itself. The top-level types, such as Namespace,
+are documented in `orchestra.objects.strategies`.
 """
 
 from collections.abc import Mapping

@@ -57,7 +57,7 @@ _NO_LIMIT = 2**31 - 1
 class JobStrategy(WorkloadStrategy[batch.Job]):
     """The strategy for Jobs. Its base class is for all kinds that have a pod template and a selector."""
 
-    # A name that is not a DNS label causes a warning, because the name is used in these places.
+    # Creating a Job whose name is not a DNS label causes a warning, which quotes this text.
     name_is_used_in = "Pod names and hostnames"
     # A delete without a propagation policy leaves the Job's pods behind.
     orphans_by_default = True
@@ -104,7 +104,7 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
             errors.check("metadata.name", name, names.label_value)
         elif jobs.is_indexed(obj.spec):
             host = f"{name}-{max(obj.spec.completions - 1, 0)}"
-            errors.check("metadata.name", host, names.dns_label, "the host name of an indexed pod: ")
+            errors.check("metadata.name", host, names.dns_label, prefix="the host name of an indexed pod: ")
         validate_job_spec(errors, obj.spec, "spec")
         validate_job_selector(errors, obj)
 
@@ -183,16 +183,13 @@ def job_warnings(spec: batch.JobSpec, path: str) -> Iterator[Violation]:
 def _generate_labels(job: batch.Job) -> None:
     """Adds the generated labels and selector to a Job, unless it has manualSelector.
 
-    Generated labels that were copied from another Job are replaced, so that a Job can be created from the
-    output of `get -o yaml`.
+    It overwrites existing labels with the same keys. A manifest from `get -o yaml` has those labels with the
+    uid of the Job that it was copied from.
     """
     labels = job.spec.template.metadata.labels
     # An invalid name is kept out of the labels, so that the user gets an error only for the name itself.
-    if (
-        not job.spec.manualSelector
-        and job.spec.HasField("template")
-        and not names.label_value(job.metadata.name)
-    ):
+    is_name_valid = not names.label_value(job.metadata.name)
+    if not job.spec.manualSelector and job.spec.HasField("template") and is_name_valid:
         # These labels have the Job's name and uid. UID_LABEL is batch.kubernetes.io/controller-uid.
         generated = jobs.generated_labels(job)
         labels.update(generated)

@@ -1,4 +1,4 @@
-"""The API strategy for NetworkPolicy: its rules for writes, and how it is printed.
+"""How the API server defaults, validates and prints NetworkPolicies (their "strategy").
 
 A NetworkPolicy restricts the connections that the selected pods may accept and open. The base class in
 `strategy.py` documents each attribute and hook of a strategy.
@@ -31,10 +31,10 @@ from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import meta, networking
 
-# Orchestra adds two size limits to Kubernetes' validation. This is the number of rules plus peers with a
-# selector, each of which becomes packet filter rules in a node's kernel.
+# Orchestra adds two size limits to Kubernetes' validation. For the first, each ingress or egress rule counts
+# as one, and so does each peer that is not an ipBlock. Each becomes packet filter rules in a node's kernel.
 RULES_MAX: Final = 1000
-# The total number of ports, ipBlocks, `except` ranges, and labels and values in selectors.
+# The limit for the total number of ports, ipBlocks, `except` ranges, and labels and values in selectors.
 ENTRIES_MAX: Final = 10_000
 
 _DIRECTIONS = ("Ingress", "Egress")
@@ -47,8 +47,8 @@ class NetworkPolicyStrategy(Strategy[networking.NetworkPolicy]):
     columns = ("NAME", "POD-SELECTOR", "AGE")
     # The descriptions of the fields, for `explain` and OpenAPI.
     docs = TRAFFIC_DOCS
-    # A request is rejected if its object has more JSON values than this, counting nested objects and lists.
-    # It allows for ENTRIES_MAX peers like {"ipBlock": {"cidr": "..."}}, each of which counts as three values.
+    # The most JSON values (objects, lists and scalars) that a policy may have. It is higher than the default,
+    # so that a policy with ENTRIES_MAX ipBlocks fits.
     values_max = 40_000
 
     def set_defaults(self, obj: networking.NetworkPolicy) -> None:
@@ -116,6 +116,7 @@ def _size_problem(spec: networking.NetworkPolicySpec) -> str:
     for _, rule, peers_field in _iter_rules(spec):
         rules += 1
         entries += len(rule.ports)
+        # The slice bounds the work. One more peer than ENTRIES_MAX is enough to exceed a limit.
         for peer in getattr(rule, peers_field)[: ENTRIES_MAX + 1]:
             if peer.HasField("ipBlock"):
                 entries += 1 + len(getattr(peer.ipBlock, "except"))
@@ -140,7 +141,7 @@ def _count_selector_entries(selector: meta.LabelSelector) -> int:
 
 
 def _validate_port(errors: FieldErrors, port: networking.NetworkPolicyPort, path: str) -> None:
-    errors.one_of_if_set(path, port, "protocol", PROTOCOLS)
+    errors.one_of_if_set(path, port, field="protocol", supported=PROTOCOLS)
     # The port is an IntOrString: a number or a name.
     first = intstr.value_of(port.port) if port.HasField("port") else None
     if isinstance(first, str):

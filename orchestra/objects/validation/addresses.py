@@ -41,7 +41,10 @@ def ipv6_problem(text: str) -> str | None:
 
 
 def is_plain_ipv4_endpoint(text: str) -> bool:
-    """Whether the text is an IPv4 address that is certainly valid for an endpoint. False means unknown."""
+    """A fast check for an IPv4 address that is valid for an endpoint.
+
+    False does not mean that the text is invalid, only that the caller has to run the full checks.
+    """
     return _IPV4.fullmatch(text) is not None and not text.startswith(_SPECIAL_PREFIXES)
 
 
@@ -75,7 +78,7 @@ def _ip_version(text: str) -> int:
 
 def cidr_problem(text: str) -> str | None:
     """Checks for a CIDR block, such as 10.0.0.0/8."""
-    # Unlike Go, Python would also accept a bare address, a netmask and a zone.
+    # Kubernetes rejects a bare address, a netmask (/255.0.0.0) and a zone (%eth0), which Python accepts.
     if "/" in text and text.rpartition("/")[2].isdigit() and "%" not in text:
         with suppress(ValueError):
             ip_network(text, strict=False)

@@ -1,17 +1,16 @@
 """Lets a violation carry a second field path and reason: those that Kubernetes reports for the same error.
 
 Orchestra's own path leads to the offending value, so that the command line can show its line in a manifest.
-Kubernetes often names the enclosing list or map instead, and has a few paths that are not fields at all.
+Kubernetes often names the enclosing list or map instead, or a path that does not exist in the object.
 Programs compare the causes in an error's Status with Kubernetes', so REST clients get "Kubernetes' version"
 of a violation: the same error with Kubernetes' path and reason.
 
 A validation rule states both paths where it creates the violation (`FieldErrors.with_kubernetes_path`). The
 write path in `orchestra.store.objects` selects Kubernetes' version with `as_in_kubernetes`.
 
-A `Violation` is one validation error: the named tuple (path, message, reason). A *lenient* violation breaks a
-rule that the earlier release Orchestra 0.4.0 did not enforce. It rejects a write through the Kubernetes REST
-API, and any client's write of a custom resource. A write of a built-in kind through Orchestra's own gRPC API
-succeeds with a warning.
+A `Violation` is one validation error: the named tuple (path, message, reason). It is *lenient* if the earlier
+release Orchestra 0.4.0 accepted such objects. So that old clients still work, Orchestra's own gRPC API only
+warns about a lenient violation in a built-in kind. The Kubernetes REST API rejects it like any other.
 """
 
 from orchestra.base.errors import LenientViolation, Violation
@@ -30,10 +29,10 @@ class CombinatorViolation(Violation):
 class _DualViolation(Violation):
     """A violation that Kubernetes reports with another path or reason.
 
-    Violation cannot have a fourth field, because programs unpack it.
+    The second version is an attribute, since a fourth tuple field would break `path, message, reason = ...`.
     """
 
-    # None only in a copy that `_replace` has made.
+    # `with_kubernetes_version` always sets this. But the named tuple's `_replace` does not copy it.
     in_kubernetes: Violation | None = None
 
 

@@ -4,8 +4,9 @@
 copy of all Services and EndpointSlices, in which a Service's key is (namespace, name). A `Name` is the tuple
 of a DNS name's labels, and a *packed* IP address is its 4 or 16 bytes.
 
-Each answer comes with its *dependency*, by which the caller invalidates cached replies: a Service's key, a
-namespace, a packed IP address, or None for an answer that no change of a Service affects.
+The caller caches replies. So each answer comes with its *dependency*, which names the data that it was built
+from: a Service's key, a namespace, a packed IP address, or None if no Service affects it. When a Service
+changes, the caller drops the replies whose dependency `service_changed` returns.
 
 Source: Kubernetes DNS-Based Service Discovery (kubernetes/dns, docs/specification.md); RFC 2308.
 """
@@ -34,8 +35,8 @@ TTL_S: Final = 5
 _SCHEMA_VERSION: Final = b"1.1.0"
 # This server's own name is ns.dns.DOMAIN.
 _NAME_SERVER: Final = (b"ns", b"dns")
-# The host name in the issuer URL of ServiceAccount tokens. Verifiers fetch the signing keys from it, so it
-# resolves like the Service default/kubernetes.
+# "orchestra.cluster", a name of the API servers. It is the host in the issuer URL of ServiceAccount tokens,
+# from which verifiers fetch the signing keys. So it resolves like the Service default/kubernetes.
 _ISSUER: Final = parse_name(CLUSTER_TLS_NAME)
 # The record type for a packed address of each length.
 _TYPE_BY_LENGTH: Final = {4: QTYPE.A, 16: QTYPE.AAAA}
@@ -54,9 +55,8 @@ class Zone:
 
     def __init__(self, catalog: ServiceCatalog, network: wire.ClusterNetwork, own_address: str) -> None:
         self._catalog = catalog
-        # Its `hosts_of` returns a Service's ready endpoints by host name. Its `owners` returns the (Service,
-        # host name) pairs that have a given address, and its `service_changed` the addresses whose owners may
-        # have changed.
+        # Looks up a Service's ready endpoints by host name (`hosts_of`), and the (Service, host name) pairs
+        # that have an IP address (`owners`).
         self._hosts = HostIndex(catalog)
         self._domain = parse_name(network.domain or DEFAULT_DOMAIN)
         self._ranges = [
@@ -70,7 +70,8 @@ class Zone:
     def service_changed(self, key: ServiceKey) -> list[Dependency]:
         """Updates the HostIndex for a changed Service, and returns the dependencies that are now invalid."""
         namespace = key[0]
-        return [key, namespace, *self._hosts.service_changed(key)]
+        affected_addresses = self._hosts.service_changed(key)
+        return [key, namespace, *affected_addresses]
 
     def answer(self, name: Name, type_: int, max_records: int) -> tuple[DnsAnswer | None, Dependency]:
         """Returns the answer to a question, and its dependency.
@@ -83,7 +84,9 @@ class Zone:
         if name == _ISSUER:
             apex = name
             dependency = KUBERNETES_SERVICE
-            found = self._answer_for_service(KUBERNETES_SERVICE, (), name, type_, max_records)
+            found = self._answer_for_service(
+                KUBERNETES_SERVICE, prefix=(), name=name, type_=type_, max_records=max_records
+            )
         elif name[-len(self._domain) :] == self._domain:
             apex = self._domain
             found, dependency = self._answer_in_domain(name, type_, max_records)
@@ -114,7 +117,7 @@ class Zone:
         )
 
     def _answer_in_domain(self, name: Name, type_: int, max_records: int) -> tuple[DnsAnswer, Dependency]:
-        # A name that has other names below it must exist, because NXDOMAIN would deny those too (RFC 8020).
+        # A name such as svc.DOMAIN gets _NO_DATA. NXDOMAIN would say that no name below it exists (RFC 8020).
         match name[: -len(self._domain)]:
             case (*prefix, service, namespace, b"svc"):
                 key = (namespace.decode("latin-1"), service.decode("latin-1"))
@@ -124,7 +127,8 @@ class Zone:
                 answer = _NO_DATA if self._catalog.services(namespace_name) else _NXDOMAIN
                 return answer, namespace_name
             case (dashed, _, b"pod") if dashed.replace(b"-", b"").isalnum():
-                # An IPv4 or IPv6 address with dashes, as in 10-244-0-7.NAMESPACE.pod.DOMAIN.
+                # An IPv4 or IPv6 address with dashes, as in 10-244-0-7.NAMESPACE.pod.DOMAIN. Try both forms:
+                # `pack_addresses` skips a string that is no address.
                 text = dashed.decode()
                 addresses = pack_addresses([text.replace("-", "."), text.replace("-", ":")])
                 return _answer_with_addresses(name, addresses, type_, max_records), None
@@ -180,17 +184,21 @@ class Zone:
         for label, number in _random_sample(srv_targets, max_records):
             target = self._full_name(key, label)
             if is_valid_name(target):
-                # All targets have priority 0 and the same weight, a share of 100.
+                # Equal weights that add up to about 100.
                 weight = max(100 // len(srv_targets), 1)
-                records.append(_record(name, QTYPE.SRV, SRV(0, weight, number, target)))
+                srv = SRV(priority=0, weight=weight, port=number, target=target)
+                records.append(_record(name, QTYPE.SRV, srv))
                 address_records[label] = _answer_with_addresses(
                     target, hosts[label].addresses, QTYPE.ANY, max_records
                 ).records
         additional = [record for of_host in address_records.values() for record in of_host]
-        return DnsAnswer(RCODE.NOERROR, records, (), additional)
+        return DnsAnswer(RCODE.NOERROR, records, additional=additional)
 
     def _targets(self, key: ServiceKey, service: core.Service) -> dict[bytes, ServiceHost]:
-        """Returns the hosts that a Service's clients connect to, by host name. b"" is the cluster IP."""
+        """Returns the hosts that a Service's clients connect to, by host name.
+
+        A Service that is not headless has a single host, whose name is empty and which has the cluster IPs.
+        """
         if is_headless(service):
             return self._hosts.hosts_of(key)
         addresses = tuple(cluster_ips(service))

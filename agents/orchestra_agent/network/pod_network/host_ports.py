@@ -1,7 +1,8 @@
 """Keeps track of the host's ports that this node's pods use. `pods/sandboxes/ports.py` calls it.
 
-There are two kinds. A hostPort is a fixed port from a pod's manifest. A reservation is a free port that the
-agent chooses from `--port-range`, for a container that shares the node's network.
+There are two kinds. A hostPort is a fixed port from a pod's manifest. A *reservation* exists only in
+Orchestra: if a pod shares the node's network, the node agent chooses a free port from `--port-range` for each
+containerPort without a hostPort. The container learns its port from the environment variable PORT.
 
 Several agents may share a machine, as in the local cluster of `orchestra up`. So a reservation is an abstract
 Unix socket with the port in its name: only one process can bind it, and it is freed when that process exits.
@@ -76,15 +77,14 @@ class PortReservations:
         self._terminating: set[HostPortKey] = set()
         # Completes when the next hostPort is removed. None until a caller waits for that.
         self._next_removal: asyncio.Future[None] | None = None
-        # Called with all hostPorts whenever they have changed. The node agent also does kube-proxy's job, and
-        # uses this to stop listening on kube-proxy's health ports (such as 10256) when a pod needs one of
-        # them.
+        # Called with all hostPorts whenever they have changed. The agent itself listens on health check ports
+        # such as kube-proxy's 10256, and uses this callback to close one that a pod needs as its hostPort.
         self.on_host_ports_changed: Callable[[Iterable[HostPortKey]], None] = lambda host_ports: None
 
     def add_host_port(self, address: str, port: int, protocol: str, *, running: bool = False) -> None:
         """Records that a pod uses a hostPort. The address "" stands for all addresses.
 
-        `running` means that the pod already runs, and so has the port. Conflicts are then ignored.
+        `running` is for a pod that was started before the agent restarted. Conflicts are then ignored.
 
         Raises: HostPortTaken, or HostPortTerminating if all conflicting pods are terminating.
         """
@@ -170,5 +170,5 @@ def _is_free(address: str, port: int, protocol: str) -> bool:
     # Both wildcard addresses are checked, because a program that listens on [::] accepts IPv4 too.
     # `bind_error` tries to bind, and returns the errno, or 0 on success.
     errors = {bind_error(host, port, protocol) for host in (address, *_WILDCARD_ADDRESSES)}
-    # Other errors are not about the port: the machine may have no IPv6, or may briefly lack the address.
+    # Other errors do not mean that the port is taken. For example, the machine may have no IPv6.
     return errors.isdisjoint((errno.EADDRINUSE, errno.EACCES))

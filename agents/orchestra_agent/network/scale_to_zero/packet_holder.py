@@ -5,17 +5,17 @@ some time. This module is for nodes on which pods have their own IP addresses (a
 
 While a Service sleeps, the node's nftables rules send the first packet of each connection to a netfilter
 queue, and the holder asks the control plane to *wake* the Service, that is, to scale it up. Once the rules
-have an endpoint that listens, the packet traverses them again and is forwarded as usual. So no connection
-passes through the node agent. If the agent dies, a held packet is lost and the client retransmits it.
+forward to a pod and that pod listens, the packet traverses the rules again. So no connection passes through
+the node agent. If the agent dies, a held packet is lost and the client retransmits it.
 
 `loader.py` creates the holder, and `KernelServices`, which writes the rules, calls `attach`, `release` and
 `detach`. `KernelServices.is_current` is true if it has written its nftables tables, and no other program has
 changed them since.
 
 A `Ruleset` is the agent's model of the rules. A *frontend* is an IP address, protocol and port that clients
-connect to. Its *owner* is the namespace and name of its Service. Its *target* has the endpoints, and a `rank`
-that says what sort of address it is, such as a cluster IP. The *layout* is the node's network configuration
-for which the rules are written. It includes the pod CIDR of each IP family, and the nftables table's name.
+connect to. `rules.owner(frontend)` is the (namespace, name) of its Service, and `rules.target(frontend)` has
+the endpoints to which its connections go. `rules.layout` is the node's network configuration, such as the
+cluster's pod CIDR for each IP family and the name of the nftables table.
 """
 
 import asyncio
@@ -73,11 +73,11 @@ class PacketHolder:
         self._probes: dict[NatFrontend, asyncio.Task[None]] = {}
         # Whether the kernel has refused to create the queue. The node then wakes every Service that sleeps.
         self._is_unsupported = False
-        # The waker reports the shortest idle time that any of its sources measures.
+        # The waker reports a Service's shortest idle time among all functions that are added like this.
         waker.add_source(self.idle_ms)
 
     async def attach(self, rules: Ruleset) -> None:
-        """Opens a new queue for nftables tables that were just written, and adds the rules that fill it."""
+        """Opens a new queue, and adds rules that send packets to it. Call it after writing the tables."""
         self.detach()
         try:
             queue = await in_thread(open_queue, rules.layout)
@@ -131,8 +131,8 @@ class PacketHolder:
     ) -> None:
         """Releases a frontend's packets once a pod listens.
 
-        If a SYN were released too early, the pod would answer with a TCP RST. The nftables rules drop that
-        RST so that the connection does not fail, but the client retransmits its SYN only after a second.
+        A pod that does not listen yet answers a SYN with a TCP RST. The nftables rules drop that RST, so the
+        connection survives, but it is delayed: the client retransmits its SYN only after a second.
         """
         await until_listening(
             lambda: _endpoints(frontend, rules) if service in self._held else (), connect_s=_CONNECT_S
@@ -156,7 +156,8 @@ class PacketHolder:
         for packet in queue.packets(_PACKETS_PER_READ):
             # A packet whose Service was just deleted is filed under an empty key until the next `release`.
             service = rules.owner(packet.frontend) or ("", "")
-            self._drop(self._held.add(service, packet, self._loop.time()))
+            rejected_or_replaced = self._held.add(service, packet, self._loop.time())
+            self._drop(rejected_or_replaced)
             self._wake(service)
             self._schedule()
 
@@ -190,14 +191,15 @@ class PacketHolder:
 
     async def idle_ms(self, services: Sequence[str]) -> Mapping[str, int]:
         """Returns for how many ms each Service (NAMESPACE/NAME) has had no connection. Raises: OSError."""
-        # Just before it scales a workload to zero, the control plane marks the endpoints as not ready and
-        # calls this once more, to detect last-moment connections. Wait until the nftables rules reflect that
-        # change, so that no new connection can reach a pod after the measurement.
+        # Before the control plane scales a workload to zero, it marks the endpoints as not ready and asks for
+        # the idle time once more. So wait for writes of nftables rules that are in progress: they may remove
+        # those endpoints, and until then a new connection could reach a pod after the measurement.
         await self._kernel.wait_for_syncs()
-        # A node without a pod network has no such rules.
-        if not self._kernel.has_layout:
+        has_pod_network = self._kernel.has_layout
+        if not has_pod_network:
             return {}
         if self._attached is None or not self._kernel.is_current:
+            # The idle time is unknown, so report every Service as in use.
             return dict.fromkeys(services, 0)
         _, rules = self._attached
         watched = {}
@@ -230,12 +232,14 @@ def _release_verdict(packet: Packet, rules: Ruleset) -> PacketVerdict:
     node, that node takes over the address and will get the client's later packets. This node then routes
     the held packet there without DNAT.
     """
-    # `outside` has the endpoints for external clients, or is None if they use the same ones as `inside`.
+    # With externalTrafficPolicy Local, clients outside the cluster have a target of their own, with only this
+    # node's endpoints. `inside` is the target for all other clients.
     outside = rules.target(packet.frontend._replace(from_outside=True))
     inside = rules.target(packet.frontend)
     family = rules.layout.family(packet.source.version)
     # `is_forwarded` means that the packet came in on a network device, and not from a program on the node.
     is_outside = packet.is_forwarded and family is not None and packet.source not in family.cluster_cidr
+    # Whether the destination is a LoadBalancer's IP address for which this node has no local endpoint.
     has_moved = outside is not None and outside.rank is Rank.LOAD_BALANCER and not outside.endpoints
     # PASS lets the packet continue without DNAT, and REPEAT sends it through the rules again.
     if is_outside and has_moved and inside and inside.endpoints:

@@ -70,8 +70,8 @@ class IdentityService:
 
     gate: the master's access control. It has the keys that sign certificates and tokens, and the cache of
         the stored credentials.
-    hub: returns the manager of the agents' sessions, whose informers are used here. It returns None unless
-        this master is the leader (the master that runs the controllers).
+    hub: returns the AgentHub, which serves the node agents' connections. Only its informers are used here.
+        It returns None unless this master is the leader (the master that runs the controllers).
     """
 
     def __init__(self, gate: Gate, objects: ObjectStore, hub: "Callable[[], AgentHub | None]") -> None:
@@ -87,7 +87,8 @@ class IdentityService:
             node = None
             with contextlib.suppress(NotFound):
                 node = await self._objects.get(NODE, "", request.name)
-            # This stores the public key as the node's credential. `is_taken` says that the Node exists.
+            # This stores the public key as the node's credential. With a join token, it raises AlreadyExists
+            # if the Node exists (`is_taken`) and already has another key.
             await self._credentials.join_node(
                 request.name, request.public_key, token, is_taken=node is not None
             )
@@ -100,19 +101,19 @@ class IdentityService:
         """
         keys = self._keys
         caller = CALLER.get()
-        # `keys.trust` has the cluster's CA certificates. Its `stage` is how far a cluster that began without
-        # TLS has been secured, and MOVING is the first stage in which nodes get certificates. `has_keyring`
-        # means that this master has the private keys to sign them.
+        # Wait until this master can issue certificates. A cluster that began without TLS is secured in the
+        # stages OPEN, PREPARING, MOVING (nodes get certificates) and SECURE (credentials are required).
+        # `has_keyring` means that this master has the certificate authority's private keys.
         await keys.wait_until(lambda: keys.trust.stage >= MOVING and keys.has_keyring)
-        # A master with a stale cache would send CA certificates that the caller has already replaced.
+        # Wait for the latest changes. A stale cache may have CA certificates that the caller has replaced.
         await self._gate.credential_cache.catch_up()
         credential = self._gate.credential_cache.by_id.get(caller.credential)
         if credential is None or not caller.user.node:
             yield pb.Certificate()
             return
-        # `authorities_version` identifies the current CA certificates, and `request.version` those that the
-        # node has. If the node is up to date, that is recorded in its credential, so that the cluster's
-        # security status can list the nodes that are not.
+        # `authorities_version` identifies the cluster's current CA certificates, and `request.version` those
+        # that the node has. If they are the same, record that in the node's credential, so that
+        # administrators can see which nodes are up to date.
         if request.version == authorities_version(keys.trust):
             await self._credentials.confirm_version(credential.id, request.version)
         await keys.wait_until(lambda: keys.has_keyring and request.version != authorities_version(keys.trust))
@@ -122,11 +123,16 @@ class IdentityService:
         caller = CALLER.get()
         namespace = request.namespace
         name = request.service_account
-        # The name of the calling node, or "" for any other caller. `_pod_to_bind` authorizes a node.
+        # The name of the calling node, or "" for any other caller.
         node = caller.user.node
         if not node or not request.pod:
-            # The caller must be authorized to create the subresource serviceaccounts/token.
-            await caller.require(Attributes("create", "", SERVICE_ACCOUNT.plural, namespace, name, "token"))
+            # A node's request for a pod is authorized by `_pod_to_bind` instead.
+            await caller.require(
+                Attributes(
+                    verb="create", resource=SERVICE_ACCOUNT.plural, subresource="token", namespace=namespace,
+                    name=name,
+                )
+            )  # fmt: skip
         if node and not request.pod:
             raise Forbidden("node requested token not bound to a pod")
         # The default lifetime is a year for a token that a node mounts in a pod, and otherwise an hour.
@@ -152,7 +158,7 @@ class IdentityService:
         # A mutating webhook may have changed the audiences and the lifetime.
         seconds = spec.expirationSeconds
         check_audiences_and_lifetime(spec.audiences, seconds)
-        # A node's token is tied to the node's credential (`holder`), and becomes invalid if that is revoked.
+        # If a node requests the token, revoking that node's credential (`holder`) also revokes the token.
         token, _ = signed_token(
             self._gate, account, spec.audiences, seconds, bound=pod, node=await self._node_of(pod, node),
             holder=caller.credential if node else "",
@@ -216,17 +222,18 @@ class IdentityService:
         # Imported here, so that the API starts without the controllers.
         from orchestra.control.controllers.auth.service_accounts import create_default_account
 
-        # The first pod of a new namespace may come before the controller has created the account.
-        # The caller may have no right to create it. `guarded(())` returns a store that writes as the master
-        # itself, and so skips the admission plugins that check the caller.
-        await create_default_account(self._objects.guarded(()), namespace)
+        # The first pod of a new namespace may come before the controller has created the account. The caller
+        # may have no right to create it, so write as the master itself. `guards` are extra preconditions.
+        store_without_caller_checks = self._objects.guarded(guards=())
+        await create_default_account(store_without_caller_checks, namespace)
         return await self._objects.get(SERVICE_ACCOUNT, namespace, name)
 
 
 def _has_default_token(pod: "core.Pod", account: "core.ServiceAccount") -> bool:
     """Whether a pod mounts a token without an audience, by automounting or in a projected volume.
 
-    Both are checked, because the old release Orchestra 0.4.0 added no volume to a pod for automounting.
+    Automounting usually adds such a volume, but pods that the earlier release Orchestra 0.4.0 created lack
+    it.
     """
     # `wants_token` evaluates automountServiceAccountToken of the pod, or else of its account.
     return wants_token(pod.spec, account) or any(not each.audience for each in projected_tokens(pod))

@@ -1,11 +1,11 @@
-"""Renders a node agent's counters as a kubelet's pages, such as /metrics/cadvisor and /stats/summary.
+"""Renders the responses ("pages") of a kubelet's endpoints, such as /metrics/cadvisor and /stats/summary.
 
-Orchestra's node agent replaces the kubelet, and reports named integers for the node, its pods, their
-containers and network interfaces. All are called "counters", whether they only grow (`cpu_ns`) or are gauges
-(`rss_bytes`). Each entry of `stats.counters` has all values of one node, pod, container or interface. A value
-that the agent has not measured is omitted.
+Orchestra's node agent replaces the kubelet, and reports named integers in a `NodeStats` message. All are
+called "counters", whether they only grow (`cpu_ns`) or are gauges (`rss_bytes`). The message's list
+`counters` has one entry for the node and for each pod, container and network interface. An entry's `values`
+maps counter names to integers, and omits those that the agent has not measured.
 
-`kubelet.py` loads this module with the first request for such a page. It does no I/O.
+`kubelet.py` imports this module on the first request for such a page. This module does no I/O.
 """
 
 from collections import defaultdict
@@ -63,7 +63,7 @@ _CADVISOR_SERIES: Final = {
 _MACHINE_SERIES: Final = {"cores": ("cpu_cores", "Processors."), "memory_bytes": ("memory_bytes", "Memory.")}
 # A block is a JSON object in /stats/summary, such as `cpu`. For each block, this maps its fields to the
 # agent's counters.
-# `cpu_ns` is the total CPU time. `cpu_nanos` is the current rate in billionths of a core: `_blocks` adds it.
+# `cpu_ns` is the total CPU time. `cpu_nanos` is the current usage in nanocores, which `_blocks` computes.
 _BLOCKS: Final = {
     "cpu": {"usageNanoCores": "cpu_nanos", "usageCoreNanoSeconds": "cpu_ns"},
     "memory": {
@@ -104,9 +104,9 @@ class KubeletPages:
         self._node = node
         self._pods = {pod.metadata.uid: pod for pod in pods}
         self._now = format_seconds(now_ns // NS_PER_SECOND)
-        # By the pod's UID, and then by the name of the container or the interface. The UID "" stands for the
-        # node, and the container "" for a pod or the node as a whole. The node's named containers are the
-        # kubelet's "system containers", such as `kubelet` and `runtime`.
+        # `_values[uid][container]` and `_interfaces[uid][interface]` have the counters of a pod's container
+        # or interface. `_values[uid][""]` has the pod's totals. The UID "" stands for the node, so
+        # `_values[""][""]` has the node's totals, and `_values[""]["kubelet"]` is a "system container".
         self._values: dict[str, dict[str, dict[str, int]]] = defaultdict(lambda: defaultdict(dict))
         self._interfaces: dict[str, dict[str, Values]] = defaultdict(dict)
         for each in stats.counters:
@@ -115,9 +115,9 @@ class KubeletPages:
             else:
                 self._values[each.uid][each.container].update(each.values)
         self._counters = stats.counters
-        # `stats.pods` has the current CPU and memory usage, which the agent measures separately from the
-        # counters. A container that is only in `stats.pods` has exited between the two measurements, and is
-        # skipped. The exception is an agent before Orchestra 0.5.0, which sends no counters.
+        # Merge in `stats.pods`, a separate measurement of the current CPU and memory usage. Skip a container
+        # that has no counters, because it has exited between the two measurements. But skip none if the agent
+        # is older than Orchestra 0.5.0, and so sends no counters at all.
         has_counters = any("cpu_ns" in each.values for each in stats.counters)
         for pod in stats.pods:
             for name, usage in (("", pod.usage), *((each.name, each.usage) for each in pod.containers)):
@@ -131,7 +131,7 @@ class KubeletPages:
         result = []
         for each in self._counters:
             # The entry of a whole pod has its name and namespace, since a pod may still run after its object
-            # is deleted. Older agents leave them out.
+            # is deleted. If an agent of an earlier release omits them, they are taken from the Pod object.
             stored_pod = self._pods.get(each.uid, core.Pod())
             name = each.name or stored_pod.metadata.name
             if not name or each.container or each.interface:
@@ -168,7 +168,7 @@ class KubeletPages:
     def cadvisor(self) -> str:
         """Returns /metrics/cadvisor.
 
-        Dashboards distinguish a container's series from its pod's by the labels `image` and `name`.
+        The labels `image` and `name` are empty for a pod's totals. Common PromQL queries rely on that.
         """
         page = Metrics()
         _add_samples(page, "machine", _MACHINE_SERIES, self._values[""][""], {})
@@ -188,7 +188,7 @@ class KubeletPages:
                     "container": name,
                     "id": f"{cgroup}/{name}",
                     # Orchestra allows a container without an image, which runs a program installed on the
-                    # node.
+                    # node. It gets the placeholder "node", because an empty label would mean a pod's totals.
                     "image": images.get(name) or "node",
                     "name": f"{uid}/{name}",
                 }
@@ -227,7 +227,8 @@ class KubeletPages:
         if system := self._containers(""):
             node["systemContainers"] = system
         if "fs" in node:
-            # Images and writable layers are in the agent's data directory too.
+            # `fs` is the file system of the agent's data directory, which also has images and writable
+            # layers.
             node["runtime"] = {"imageFs": node["fs"], "containerFs": node["fs"]}
         return {"node": node, "pods": pods}
 

@@ -1,8 +1,8 @@
 """Counts the active and the ready pods of a ReplicaSet from informer indexes, without reading the pods.
 
-The informer may have to decode a cached pod each time that it is read. With these counts, the ReplicaSet
-controller can replace one pod of a large ReplicaSet without decoding all the others. A pod is *active* if it
-has neither finished nor been deleted.
+To save memory, the informer keeps many pods as bytes, and decodes them when they are read. With these counts,
+the ReplicaSet controller can replace one pod of a large ReplicaSet without decoding all the others. A pod is
+*active* if it has neither finished nor been deleted.
 
 The informer's index BY_CONTROLLER lists pods by the uid in their controller ownerReference, which
 `controller_uids` returns.
@@ -52,7 +52,7 @@ class PodCounter:
     def count(self, uid: str, inactive_max: int) -> tuple[UniformPodCounts, list[core.Pod]] | None:
         """Returns the counts of an owner's active pods, and a list of its inactive pods.
 
-        `uid` is the owner's. The counts come with one sample pod, whose labels all of the owner's pods share.
+        `uid` is the owner's. The counts are "uniform": all pods have the same labels as their `sample` pod.
         The result is None, and the caller has to read all pods, if the owner has no pods, if their labels
         differ, or if more than `inactive_max` are inactive.
         """
@@ -69,5 +69,5 @@ class PodCounter:
             return None
         active = total - inactive
         ready = active - pods.count_by_index(_NOT_SERVING, _UNREADY + uid)
-        uniform_counts = UniformPodCounts(sample, active, ready)
+        uniform_counts = UniformPodCounts(sample=sample, active=active, ready=ready)
         return uniform_counts, pods.by_index(_NOT_SERVING, _INACTIVE + uid)

@@ -1,9 +1,9 @@
 """Admission of pods: adds the two default tolerations, and tells them apart from those that a user wrote.
 
 In Kubernetes, these tolerations keep a pod on a not-ready or unreachable node for five minutes. Orchestra
-adds them only so that pods look as they do in Kubernetes. The node lifecycle controller ignores the default
-one for unreachable nodes, so the pod is replaced on another node after the time that `orchestra master
---node-eviction-grace` sets. The controller honors every toleration that the pod's author wrote.
+adds them only so that pods look as they do in Kubernetes. On an unreachable node, Orchestra does not wait
+those five minutes, but replaces the pod after the time that `orchestra master --node-eviction-grace` sets.
+A toleration that the pod's author wrote is always honored, even if it equals the default.
 """
 
 from collections.abc import Sequence
@@ -31,10 +31,10 @@ def add_defaults(pod: core.Pod, old: core.Pod | None) -> None:
     """
     existing = pod.spec.tolerations[:]
     if old is None:
-        # A new pod may be a copy of an existing one, as from `kubectl get -o yaml`, whose tolerations were
-        # added by admission. Such a copy already has the token volume kube-api-access-…, which admission adds
-        # too.
-        is_explicit = _DEFAULT_UNREACHABLE in existing and token_volume.find_token_volume(pod.spec) is None
+        # A manifest from `kubectl get -o yaml` has the default tolerations, although no user wrote them. It
+        # is recognized by the volume kube-api-access-…, which admission also added to the original pod.
+        is_copy = token_volume.find_token_volume(pod.spec) is not None
+        is_explicit = _DEFAULT_UNREACHABLE in existing and not is_copy
     else:
         is_explicit = EXPLICIT_TOLERATION in old.metadata.annotations or (
             _DEFAULT_UNREACHABLE in existing and _DEFAULT_UNREACHABLE not in old.spec.tolerations[:]
@@ -63,8 +63,9 @@ def add_missing(pod: core.Pod, old: core.Pod | None) -> None:
 def effective_tolerations(pod: core.Pod) -> Sequence[core.Toleration]:
     """Returns the tolerations that decide how long the pod stays on an unreachable node."""
     spec = pod.spec
-    # Admission sets each pod's ServiceAccount and priority. A pod that lacks either was created by Orchestra
-    # 0.4.0, which added no default tolerations.
+    # Admission now sets every pod's ServiceAccount and priority. A pod that lacks either dates from the
+    # earlier release Orchestra 0.4.0, which added no default tolerations, so its author wrote all that it
+    # has.
     if EXPLICIT_TOLERATION in pod.metadata.annotations or not (
         spec.serviceAccountName and spec.HasField("priority")
     ):

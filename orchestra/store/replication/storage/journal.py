@@ -1,17 +1,16 @@
 """The journal: Raft's log on disk, as records in a write-ahead log (`Wal`) that is split into segment files.
 
 A record is a log entry, a hard state (term, vote and commit index), or the "mark" of an installed snapshot
-(its last index and term, and the Raft members at that index). Records are only appended: an entry that
-replaces a part of Raft's log is written after that part. These invariants hold after every record, and so
-after any crash:
+(its last index and term, and the Raft members at that index). Records are only appended. When a new leader
+overwrites uncommitted entries, the old records stay, and the later record for an index wins. These invariants
+hold after every record, and so after any crash:
 
 - The hard state's term is at least the term of every entry written so far.
 - The hard state's commit index is that of an entry already written, or of an installed snapshot.
 - The entries have no gaps, and no committed entry is replaced.
 
-A journal that violates them is damaged, and cannot be opened. The error `Damaged` takes a path, an offset in
-the file, the problem, and advice for the user (REMEDY). `WrongIdentity` is the error for a file that is
-intact, but not meant for this member or this version.
+A journal that violates them is damaged, and cannot be opened. `WrongIdentity` is the error for a file that is
+intact, but belongs to another Raft member or has the format of another version of Orchestra.
 
 `datadir.py` opens the journal, and the task that runs the Raft algorithm appends to it. All functions block:
 call them on an I/O thread.
@@ -56,7 +55,7 @@ class SegmentHead(NamedTuple):
     """The first record of a segment: the state at that point, so that earlier segments can be removed."""
 
     hard_state: HardState
-    # The last snapshot that replaced the log, or the mark that the log was created with.
+    # As `Journal._mark`.
     mark: SnapshotMark
     # The index of the last entry before this segment.
     last_index: int
@@ -79,7 +78,7 @@ def decode_segment_head(payload: bytes) -> SegmentHead:
 
 
 def encode_snapshot_header(mark: SnapshotMark) -> bytes:
-    """Encodes the first chunk of a snapshot file."""
+    """Encodes the header of a snapshot file."""
     return pb.SnapshotHeader(mark=mark_to_wire(mark)).SerializeToString()
 
 
@@ -105,12 +104,11 @@ class Journal:
         self._unwritten_hard_state: HardState | None = None
         # The index of the last entry, or that of `_mark` if no entry follows it.
         self._last_index = 0
-        # The last snapshot that replaced the log, or the mark that the log was created with. This member's
-        # own snapshots, and the removal of old segments, do not change it. A `Configuration` is a set of
-        # members.
-        self._mark = SnapshotMark(0, 0, Configuration(frozenset()))
-        # For each segment, oldest first, its "end": an index at least as high as that of its last entry, not
-        # counting replaced entries. The segment can be removed once a snapshot includes that index.
+        # The last snapshot that was received from the leader, or else the mark that was given to `create`.
+        # Snapshots that this member takes of its own data are not recorded in the journal.
+        self._mark = SnapshotMark(index=0, term=0, configuration=Configuration(frozenset()))
+        # For each segment, oldest first, its "end": the segment has no valid entry with a higher index.
+        # (Overwritten entries are not valid.) It can be removed once a snapshot includes that index.
         self._segment_ends: list[int] = []
 
     @property
@@ -142,7 +140,7 @@ class Journal:
         self._segment_ends = [0]
 
     def open(self, snapshot: SnapshotMark) -> list[Entry]:
-        """Reads the log, and returns the entries after `snapshot`, from which the store's data was restored.
+        """Reads the log, and returns the entries after `snapshot`, the snapshot that the caller has loaded.
 
         If the log does not reach that snapshot or conflicts with it, the process stopped while it was
         installing the snapshot from the leader. The snapshot then replaces the log.
@@ -152,8 +150,8 @@ class Journal:
         heads = self._read_segment_heads()
         # Replay starts at the last segment that begins before the snapshot's last entry.
         start = max((at for at, head in enumerate(heads) if head.last_index < snapshot.index), default=0)
-        # For the segments before `start`, take the end from the next segment's head. The others begin at 0,
-        # and `_Replay` updates them as it reads their entries.
+        # The segments before `start` are not read, so the end of each is the `last_index` in the next one's
+        # head. The other ends are 0 for now: `_Replay` sets them as it reads the entries.
         self._segment_ends = [head.last_index for head in heads[1:]] + [0]
         self._segment_ends[start:] = [0] * (len(heads) - start)
         replay = _Replay(self._wal, heads[start], self._segment_ends)
@@ -174,7 +172,7 @@ class Journal:
                     f"entry {snapshot.index} is of another term than its snapshot, and both are committed"
                 )
             log.warning("a snapshot replaces the log", last=self._last_index, snapshot=snapshot.index)
-            self.record_snapshot(snapshot, None)
+            self.record_snapshot(snapshot, hard_state=None)
             return []
         if self._hard_state.commit < snapshot.index:
             self._unwritten_hard_state = replace(self._hard_state, commit=snapshot.index)
@@ -182,7 +180,8 @@ class Journal:
 
     def _read_segment_heads(self) -> list[SegmentHead]:
         try:
-            return [decode_segment_head(head) for head in self._wal.open()]
+            first_records = self._wal.open()
+            return [decode_segment_head(record) for record in first_records]
         except DecodeError as error:
             raise self._damaged(f"the first record of a file cannot be read ({error})") from error
 
@@ -200,7 +199,7 @@ class Journal:
             )
 
     def _damaged(self, problem: str) -> Damaged:
-        return Damaged(self._directory, 0, problem, REMEDY)
+        return Damaged(self._directory, offset=0, problem=problem, remedy=REMEDY)
 
     # Writing.
 
@@ -275,7 +274,7 @@ class Journal:
         self._unwritten_hard_state = None
         self._mark = mark
         self._last_index = mark.index
-        _truncate_segment_ends(self._segment_ends, self._wal.segment_count, 0)
+        _truncate_segment_ends(self._segment_ends, self._wal.segment_count, last=0)
 
     # Removing old segments.
 
@@ -383,7 +382,7 @@ class _Replay:
         self.first_index = mark.index + 1
         self.entries = []
         self.hard_state = replace(self.hard_state, commit=mark.index)
-        _truncate_segment_ends(self._segment_ends, position + 1, 0)
+        _truncate_segment_ends(self._segment_ends, position + 1, last=0)
         return ""
 
 

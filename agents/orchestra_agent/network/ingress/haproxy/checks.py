@@ -20,8 +20,8 @@ from orchestra_agent.network.ingress.haproxy.sockets import ProxyError
 _CHECK_SECONDS: Final = 120
 # An alert of `haproxy -c`. The groups are the line number and the reason.
 _ALERT: Final = re.compile(r"^\[ALERT\].*?\[check\.cfg:(\d+)\][ :]*(.*)$", re.MULTILINE)
-# The alert for an invalid regular expression. The groups are the user's expression, without the wrapping that
-# the generated configuration adds, and the error.
+# The alert for an invalid regular expression. The generated configuration wraps the user's expression as
+# `(*LIMIT_MATCH=n)^(?:EXPRESSION\E)\z`. The groups are EXPRESSION and the error.
 _PATTERN: Final = re.compile(
     r"regex '\(\*LIMIT_MATCH=\d+\)\^\(\?:(.*)\\E\)\\z' is invalid \(error=(.*), erroffset"
 )
@@ -36,12 +36,13 @@ class ConfigChecker:
 
     def __init__(self, folder: Path, program: Sequence[str], version: Version) -> None:
         self._scratch = folder / "check"
-        # `folder` is a symbolic link to a volume of HAProxy's pod, which may be mounted only in another mount
-        # namespace. HAProxy calls getcwd(3), which would fail there. So the check runs in this ordinary
-        # directory, which has a symbolic link to each file in `_scratch`.
+        # HAProxy's working directory during a check. It has a symbolic link to each file in `_scratch`.
+        # `_scratch` itself cannot be the working directory: `folder` is a link to a pod's volume, which may
+        # be in another mount namespace. getcwd(3), which HAProxy calls, fails in such a directory.
         self._links = folder.with_name(f"{folder.name}-check")
         self._program = program
-        # Each checked configuration begins with the real sections `global` and `defaults`, and a frontend.
+        # Each checked configuration begins with the same `global` and `defaults` sections as the running
+        # proxy's, and a dummy frontend.
         self._head = global_sections(version) + "frontend any\n  bind unix@any\n"
 
     async def rejected(self, snippets: Collection[str], pems: Collection[Pem]) -> dict[str, str]:
@@ -65,8 +66,8 @@ class ConfigChecker:
 
     def _prepare(self, pems: Collection[Pem]) -> None:
         self._scratch.mkdir(mode=0o700, exist_ok=True)
-        # These are the files with the proxy's error responses. `write_private` makes a file readable only by
-        # its owner and its group.
+        # The configuration refers to these files, which have the proxy's error responses. `write_private`
+        # makes a file readable only by its owner and its group.
         for name, text in error_files().items():
             write_private(self._scratch / name, text.encode())
         for pem in pems:

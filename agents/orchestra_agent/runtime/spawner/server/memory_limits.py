@@ -29,12 +29,10 @@ _GROWTH_MIN = 4 << 20
 
 
 def _sum_fields(text: str, *names: str) -> int:
-    """Returns the sum, in bytes, of the named fields of a /proc file with lines such as `Name: 12 kB`.
-
-    The search is for a newline and the name, so a field on the file's first line would not be found.
-    """
+    """Returns the sum, in bytes, of the named fields of a /proc file with lines such as `Name: 12 kB`."""
     kibibytes = 0
     for name in names:
+        # The newline prevents a match inside a longer name. No field that we need is on the first line.
         rest = text.partition(f"\n{name}:")[2]
         if rest:
             kibibytes += int(rest.split(None, 1)[0])
@@ -52,7 +50,7 @@ def _usage_by_pss(pid: int) -> tuple[int, int]:
     """Returns a process's (private, shared) bytes by PSS. This is exact, but the kernel walks every page."""
     text = cgroupfs.read(f"/proc/{pid}/smaps_rollup")
     if "Pss_Anon" not in text:
-        # An ordinary user cannot read that file of a process that forbids tracing.
+        # Without root, that file is unreadable if the process has disabled ptrace (PR_SET_DUMPABLE).
         return _usage_by_rss(pid)
     return _sum_fields(text, "Pss_Anon", "SwapPss"), _sum_fields(text, "Pss_Shmem")
 
@@ -69,9 +67,9 @@ def _volume_bytes(volume: str) -> int:
 
 
 def used_by(members: Iterable[list[int]], limit: int, volumes: Sequence[str] = ()) -> int:
-    """Returns the bytes that these lists of pids and these tmpfs volumes use.
+    """Returns the memory in bytes that containers and tmpfs volumes use. `members` has each container's pids.
 
-    A result within the limit may be too high, because the exact measurement is then skipped.
+    It first computes a cheap overestimate (RSS). Only if that exceeds `limit` does it measure exactly (PSS).
     """
     pids = [pid for each in members for pid in each]
     files = sum(map(_volume_bytes, volumes))
@@ -104,7 +102,7 @@ class MemoryWatch:
         self._headroom = 0
 
     def timeouts(self, limits: Mapping[str, int]) -> list[float]:
-        """Returns a list with the seconds until `over_limit` has to be called. It is empty without limits."""
+        """Returns [seconds until `over_limit` has to be called], or [] if there are no limits to enforce."""
         return [self._poll_at - time.monotonic()] if limits else []
 
     def measure_soon(self) -> None:
@@ -119,8 +117,8 @@ class MemoryWatch:
     ) -> Iterable[SpawnedProcess]:
         """Returns the containers to kill.
 
-        `limits` has bytes by the cgroup name of a pod or container, and `volumes` has each pod's tmpfs
-        mounts. `members` returns the pids of each container.
+        `limits` maps the cgroup name of a pod or container to its limit in bytes. `volumes` maps a pod's
+        cgroup name to the mount points of its tmpfs volumes. `members` returns the pids of each container.
         """
         now = time.monotonic()
         if not limits or now < self._poll_at:

@@ -1,8 +1,9 @@
 """Pairs each ValidatingAdmissionPolicy with its bindings, and matches both against requests.
 
-`reviewer.py` calls `bound_policies` once for each snapshot of the stored policies, bindings and webhook
-configurations. A "form" (a `Resource`) is one API group and version in which a kind is served. `Attributes`
-describes a request under admission, and its `form` is the one that the client has used.
+`reviewer.py` calls `bound_policies` again after the stored policies or bindings have changed. A kind may be
+served in several API groups and versions, such as autoscaling/v1 and autoscaling/v2. Each of these is called
+a *form* of the kind, and is described by a `Resource`. `Attributes` describes a request under admission, and
+its `form` is the one that the client has used.
 """
 
 from collections import defaultdict
@@ -28,14 +29,14 @@ if TYPE_CHECKING:
 
 
 class DefinitionTracker(Protocol):
-    """The part of `DefinedKinds`, the tracker of CustomResourceDefinitions, that policies use."""
+    """Tracks the kinds that CustomResourceDefinitions define. `DefinedKinds` implements it."""
 
     async def catch_up(self) -> None:
-        """Returns once this master knows every kind that has been defined so far."""
+        """Waits until this API server has loaded every CustomResourceDefinition that is stored so far."""
 
 
 class ParameterSource(Protocol):
-    """The part of ObjectStore, the API server's object storage, that policies use to read parameters."""
+    """Reads the objects that bindings name in `paramRef`. The API server's ObjectStore implements it."""
 
     @property
     def defined(self) -> DefinitionTracker:
