@@ -3,8 +3,8 @@
 - Structuring concurrent work: `supervisor` (restarts crashed tasks), `actor` (a task with a message queue),
   `workqueue` (as in client-go), `backoff`, `waiting`, and `racing` (the first success of several attempts).
 - Keeping the event loop responsive: `time_slicing`, `long_work` (CPU-bound work that cannot be split),
-  `batches` (wakes or cancels thousands of tasks a few at a time), `collector` (garbage collection in short
-  pauses) and `loop_monitor`.
+  `batches` (spreads the waking or cancelling of thousands of tasks over several loop iterations), `collector`
+  (runs Python's garbage collector in short pauses) and `loop_monitor`.
 - Running as a daemon: `lifetime` (start and stop), `notify` (systemd), `hangups` (SIGHUP) and `prometheus`.
 - gRPC: `rpc` has servers and channels, and `http2` has the protocol without I/O.
 

@@ -46,14 +46,14 @@ T = TypeVar("T")
 class CustomRepresentation(ObjectRepresentation):
     """The representation of one served version of a custom kind, for one request.
 
-    Writes always get Kubernetes' full validation. Only built-in kinds have a backward-compatible mode, in
-    which some violations are just warnings.
+    Writes of custom objects always get Kubernetes' full validation. This gRPC service is more lenient only
+    with built-in kinds.
     """
 
     version: CustomVersion
 
     def __init__(self, objects: ObjectStore, version: Resource, request: Any) -> None:
-        # `version.stored` is the kind as the store has it, which all served versions share.
+        # A `Resource` is one API version of a kind. Its `stored` is the version-independent `Kind`.
         super().__init__(version.stored)
         self._objects = objects
         self.version = cast(CustomVersion, version)
@@ -64,12 +64,12 @@ class CustomRepresentation(ObjectRepresentation):
             getattr(request, "as_struct", False) if sent is None else sent.custom.HasField("fields")
         )
         if version.warning:
-            # CALLER is the client of the current request, which gets the warning with the response.
+            # The version is deprecated. CALLER is the current request's client, which gets the warning.
             CALLER.get().warn(version.warning)
 
     def write_options(self, request: Any) -> WriteOptions:
-        # `strict` turns on all of Kubernetes' validation. `view` is the API version in which a patch is
-        # written.
+        # `strict` turns on all of Kubernetes' validation. `view` makes the store interpret a patch in the
+        # request's API version.
         return replace(super().write_options(request), strict=True, view=self.version)
 
     def check_subresource(self, subresource: str, name: str) -> None:
@@ -99,8 +99,8 @@ class CustomRepresentation(ObjectRepresentation):
     async def _run_schema_step(self, work_bytes: int, step: Callable[[], T]) -> T:
         """Runs a step that uses the schema, in a thread if it would block the event loop for long.
 
-        That is so if a large schema has yet to be compiled, or if the input is large. `work_bytes` is the
-        result of `estimate_work_bytes`: the input's length, or more if it consists of many small values.
+        That is so if a large schema has yet to be compiled, or if the input is large. `work_bytes` estimates
+        the cost: it is the input's length, increased if the input has many small fields or list items.
         """
         return await run_in_thread_if_long(
             work_bytes > OFFLOAD_THRESHOLD_BYTES or self.version.is_slow_to_load, step
@@ -110,7 +110,7 @@ class CustomRepresentation(ObjectRepresentation):
         if api_object.HasField("fields"):
             content = _value_to_json(Value(struct_value=api_object.fields), [_STRUCT_VALUES_MAX])
         else:
-            content, _ = load_json(api_object.json.encode() or b"{}", "the content of the object")
+            content, _ = load_json(api_object.json.encode() or b"{}", subject="the content of the object")
         if not isinstance(content, dict):
             raise BadRequest('the content of the object is not a JSON object, such as {"spec": {}}')
         # ENVELOPE has the names apiVersion, kind and metadata.
@@ -120,10 +120,9 @@ class CustomRepresentation(ObjectRepresentation):
             )
         obj = custom.CustomObject(metadata=api_object.metadata, content=encoded_content(content))
         self._refuse_unknown(content, api_object.metadata.name)
-        # Helm charts often give every object a namespace. Kubernetes drops it if the kind is cluster-scoped.
+        # As in Kubernetes, a namespace on a cluster-scoped object is dropped. Helm charts often set one.
         obj.metadata.namespace = self.effective_namespace(obj.metadata.namespace)
-        # Clears the fields that are set to a zero value. Kubernetes treats those as unset, unless the field
-        # is a pointer in its Go type.
+        # Clears the fields for which Kubernetes treats a zero value, such as an empty name, as unset.
         clear_zeros(obj.metadata)
         # Sets the object's apiVersion, kind, plural and scope.
         self.version.adopt(obj)
@@ -150,8 +149,8 @@ class CustomRepresentation(ObjectRepresentation):
         return await run_in_thread_if_long(is_long, convert)
 
     async def encode_events(self, events: Sequence[ObjectEvent]) -> Sequence[bytes]:
-        # Each event caches its encodings in `forms`, so all watches with this key share the work. `serial`
-        # is a number for this API version that changes whenever its CustomResourceDefinition is loaded again.
+        # `event.forms` is a cache of the event's encodings, so all watches with this key share the work.
+        # `serial` is a unique number of this API version. A reloaded CustomResourceDefinition gets new ones.
         key = f"grpc {self.version.serial} {self._as_struct}"
         missing = [event for event in events if key not in event.forms]
         for event, encoded in zip(

@@ -2,7 +2,8 @@
 
 A client creates a review to ask who a token or the caller is, or what a user may do. The answer is in the
 status of the response, and nothing is stored. The answers come from the `Gate`, which authenticates and
-authorizes every request of a master (a control-plane server). `assembly.py` calls `add_reviews`.
+authorizes every request that the API server receives. `assembly.py`, which builds the REST API's routes,
+calls `add_reviews`.
 """
 
 from collections.abc import Iterator, Sequence
@@ -53,8 +54,8 @@ def add_reviews(routes: Routes, gate: Gate) -> None:
 def _self_review_rights(call: RestCall, attributes: Attributes) -> Sequence[Attributes]:
     """Returns the permissions that a Self* review needs: none for an authenticated user.
 
-    An anonymous caller needs `attributes`, the permission to create the review. Requiring no permission also
-    keeps these frequent requests out of the audit log. CALLER holds the caller of the current request.
+    An anonymous caller needs `attributes`, the permission to create the review. CALLER holds the caller of
+    the current request.
     """
     return () if AUTHENTICATED in CALLER.get().user.groups else (attributes,)
 
@@ -62,7 +63,7 @@ def _self_review_rights(call: RestCall, attributes: Attributes) -> Sequence[Attr
 async def _read_review(call: RestCall) -> Any:
     """Decodes the body as the route's kind of review, and drops any status in it. Raises: ApiError."""
     # This only validates the parameter dryRun: a review changes nothing anyway.
-    is_dry_run(call.query.all("dryRun"), "CreateOptions")
+    is_dry_run(call.query.all("dryRun"), options_kind="CreateOptions")
     review = await call.read_object()
     # Sets the review's namespace from the URL path, and rejects a body that contradicts the path.
     call.apply_url_to(review)
@@ -109,21 +110,22 @@ class _Reviews:
         review = await _read_review(call)
         kind = call.route.kind
         if violations := list(_access_review_violations(review, kind)):
-            # `call.target` is what the URL path names.
-            raise invalid(f"{kind}.{call.target.group}", "", violations)
+            api_group = call.target.group  # From the request's URL.
+            raise invalid(f"{kind}.{api_group}", name="", violations=violations)
         spec = review.spec
         status = review.status
-        # `reviewed_user` gives the user only the groups that the review names.
+        # The reviewed user has exactly the groups in `spec.groups`. Not even system:authenticated is added.
         user = CALLER.get().user if kind.startswith("Self") else reviewed_user(spec.user, spec.groups)
         attributes = _attributes(spec)
         try:
             status.allowed = await self._gate.allows(user, attributes)
             if status.allowed:
+                # The reason names the RBAC binding that allows the action, or is "".
                 reason = self._gate.authorizer.reason(user, attributes)
                 if reason:
                     status.reason = reason
         except Forbidden as error:
-            # The authorizer refuses to evaluate the user's roles if they have too many rules.
+            # To bound the time of a decision, the authorizer gives up on a user with too many RBAC rules.
             status.allowed = False
             status.evaluationError = error.message
         return call.object_response(review, 201)
@@ -167,7 +169,8 @@ def _attributes(
         # Attributes with an empty path would describe a resource request.
         return Attributes(spec.nonResourceAttributes.verb, path=spec.nonResourceAttributes.path or "/")
     action = spec.resourceAttributes
-    # A field selector that requires one spec.nodeName matters, because a node may list only its own pods.
+    # A node may list only the pods that run on it. So the authorizer needs to know if the field selector
+    # restricts the request to one spec.nodeName.
     nodes = [
         requirement.values[0]
         for requirement in action.fieldSelector.requirements

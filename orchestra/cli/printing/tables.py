@@ -1,6 +1,6 @@
 """Formats tables, aligned as kubectl's are: tables of objects for `get`, and tables of plain text.
 
-The columns of a kind come from its Strategy, the class with that kind's specific behavior.
+Each kind has a `Strategy`, an object with the behavior specific to that kind, including its table columns.
 """
 
 from collections.abc import Iterable, Sequence
@@ -30,7 +30,7 @@ class TableOptions(NamedTuple):
 
 
 def _cell(text: str) -> str:
-    """The first line of a text, with `...` in place of further lines, and with terminal escapes disabled."""
+    """Returns a text's first line, with `...` for further lines. ESC characters are made harmless."""
     ends = [index for index in map(text.find, "\n\r\f") if index >= 0]
     if ends:
         text = text[: min(ends)] + "..."
@@ -44,11 +44,11 @@ def printer_of(kind: Kind, *, wide: bool = False) -> Strategy[Any]:
     from orchestra.cli.printing.custom import CustomPrinter
 
     # A custom kind's columns come from its CustomResourceDefinition.
-    return CustomPrinter(cast(Any, kind), wide)
+    return CustomPrinter(cast(Any, kind), wide=wide)
 
 
 class TablePrinter:
-    """Prints objects of one kind, also page by page or as a watch yields them, under one header."""
+    """Formats objects of one kind as one table. Call `text` for each page of a list, or each watch event."""
 
     def __init__(self, kind: Kind, options: TableOptions) -> None:
         self._kind = kind
@@ -100,7 +100,7 @@ class TablePrinter:
 
 
 class TextTable:
-    """Prints rows of text, also a few at a time, under one header."""
+    """Formats rows of text as one table. `text` may be called repeatedly, with further rows."""
 
     def __init__(self, header: Sequence[str], *, headers: bool = True) -> None:
         self._header: list[Sequence[str]] = [header] if headers else []

@@ -56,17 +56,18 @@ async def kinds_to_prune(session: Session) -> list[Kind]:
         # The name is looked up among the built-in kinds first, and then among the cluster's custom kinds.
         kinds.append(await with_custom_kinds(session, partial(parse_kind, named)))
     default_kinds = [BY_PLURAL[plural] for plural in _DEFAULT_RESOURCES.split()]
-    # With -n, cluster-scoped kinds are left alone. kubectl 1.34 still prunes them, but warns that it will
-    # stop.
-    return kinds or [
-        kind for kind in default_kinds if kind.namespaced or not session.settings.is_namespace_explicit
-    ]
+    # With -n, cluster-scoped kinds are left alone. kubectl 1.34 still prunes them, but calls that deprecated.
+    has_namespace_flag = session.settings.is_namespace_explicit
+    return kinds or [kind for kind in default_kinds if kind.namespaced or not has_namespace_flag]
 
 
 async def prune(
     session: Session, changes: ChangePrinter, kinds: Sequence[Kind], kept: Sequence[ApiObject]
 ) -> None:
-    """Deletes the applied objects of these kinds that are not in `kept`, within the namespaces of `kept`."""
+    """Deletes the previously applied objects of these kinds, except `kept`, the objects just applied.
+
+    Namespaced kinds are searched only in the namespaces that contain an object of `kept`.
+    """
     kept_identities = {_identity(obj) for obj in kept}
     namespaces = sorted({obj.metadata.namespace for obj in kept if kind_of(obj).namespaced})
     # Keep these namespaces too: deleting one would delete the objects that were just applied.

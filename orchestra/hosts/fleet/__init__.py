@@ -4,7 +4,7 @@ A "fleet" is a set of hosts that form one cluster, and its "inventory" lists the
 "master" (control plane), the role "agent" (node), or both. All code here runs on the user's computer.
 
 Start at `launch.py`, which implements `fleet up`, the command that sets up the cluster. `operation.py` runs a
-command's steps on many hosts, and `remote.py` works on one of them. `plans.py` has the decisions that need no
-I/O. The subpackages read inventories (`inventory`), run scripts on hosts (`ssh`), and pack the files that
-hosts get (`bundles`).
+command's steps on many hosts. `remote.py` reads what is installed on one host, and controls its services.
+`plans.py` decides the hosts' roles, settings and restart order. The subpackages read inventories
+(`inventory`), run scripts on hosts (`ssh`), and pack the files that hosts get (`bundles`).
 """

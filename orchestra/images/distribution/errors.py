@@ -25,13 +25,14 @@ class RegistryError(OrchestraError):
 def error_text_of(body: bytes) -> str:
     """Returns the messages in the body of an error response, as one short line that is safe to print."""
     try:
-        # `load_object` parses a JSON object. It takes a name for error messages, and a size limit.
-        document = load_object(body, "the answer", len(body))
-        # `member` and `members` read a field of a JSON object, and check the type of its value or its items.
+        document = load_object(body, what="the answer", bytes_max=len(body))
+        # `member` returns a field of a JSON object, and `members` a field that is a list. They raise
+        # FormatError if the value, or an item of the list, does not have the given type.
         errors = members(document, "errors", dict)
         text = "; ".join(member(each, "message", str) or member(each, "code", str) for each in errors)
     except FormatError:
         text = ""
-    if not text and not body.lstrip().startswith(b"<"):
+    is_html = body.lstrip().startswith(b"<")
+    if not text and not is_html:
         text = body.decode(errors="replace")
     return "".join(filter(str.isprintable, " ".join(text.split())))[:500]

@@ -14,6 +14,7 @@ from orchestra.objects.times import parse_duration_ns, parse_rfc3339
 
 # A number and a unit in a duration that is written in words, such as `3 days`.
 _DURATION_IN_WORDS: Final = re.compile(r"(?<![0-9])([0-9]{1,18}+)\s*+([A-Za-zµ]+)")
+# Only this many characters of such a duration are read.
 _WORDS_LENGTH_MAX: Final = 256
 # For each unit: its abbreviations, the prefix of its full names, and its length in nanoseconds.
 _UNITS_IN_WORDS: Final = (
@@ -47,10 +48,10 @@ def duration_ns(text: str) -> int:
 def parse_timestamp(text: str) -> Timestamp:
     """Parses an RFC 3339 timestamp, and keeps its offset from UTC."""
     seconds, nanos = parse_rfc3339(text)
-    # The text ends with `Z` or `±hh:mm`. The offset is in minutes, and its sign applies to both parts.
-    offset = 0 if text.endswith("Z") else int(text[-6:-3]) * 60 + int(text[-6] + text[-2:])
-    # A Timestamp is the nanoseconds since the Unix epoch, and the offset with which it is printed.
-    return Timestamp(seconds * NS_PER_SECOND + nanos, offset)
+    # The text ends with `Z` or `±hh:mm`. For example, `-03:30` gives -3 * 60 + -30 minutes.
+    offset_minutes = 0 if text.endswith("Z") else int(text[-6:-3]) * 60 + int(text[-6] + text[-2:])
+    epoch_ns = seconds * NS_PER_SECOND + nanos
+    return Timestamp(epoch_ns, offset_minutes)
 
 
 def date_time(text: str) -> Timestamp:

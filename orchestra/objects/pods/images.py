@@ -15,7 +15,7 @@ PULL_FAILURES: Final = ("ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull",
 
 def images_of(spec: core.PodSpec) -> list[str]:
     """Returns the images of a pod's containers and image volumes, exactly as the spec writes them."""
-    # The scheduler calls this for every pod. A slice is faster to iterate than the repeated field itself.
+    # The scheduler calls this for every pod. `[:]` makes a list, which iterates faster than a protobuf field.
     images = [each.image for each in spec.containers[:] if each.image]
     if spec.initContainers:
         images += [each.image for each in spec.initContainers if each.image]
@@ -30,7 +30,7 @@ def docker_configs_of(secret: core.Secret) -> list[bytes]:
 
 
 def format_pull_progress(pulled: int, total: int) -> str:
-    """Formats a pull's progress in bytes as a suffix for a message. Returns "" if the total is unknown."""
+    """Turns byte counts into a message suffix such as ": 1.5 of 20.0 MB", or "" if `total` is 0 (unknown)."""
     return f": {pulled / 1e6:.1f} of {total / 1e6:.1f} MB" if total else ""
 
 

@@ -12,8 +12,10 @@ import unicodedata
 INVISIBLE = "\u00a0\u00ad\u1680\u2000-\u200f\u2028-\u202f\u205f-\u2064\u3000\ufeff"
 
 _ANYWHERE = re.compile(f"[{INVISIBLE}]")
-# At either end of a value, or in the place of the space after "-" or a key's ":".
+# An invisible character at the start of a value or after its leading "-" or "?" (YAML's indicators for a list
+# item and a key), at its end, or directly after the ":" in what was meant as "key: value".
 _AROUND = re.compile(rf"\A[-?]?([{INVISIBLE}])|([{INVISIBLE}])\Z|\A\S+?:([{INVISIBLE}])")
+# An invisible character at either end of a line, or after a space, ":" or "-".
 _IN_LINE = re.compile(rf"(?:\A|[ :-])[{INVISIBLE}]|[{INVISIBLE}]\Z")
 
 
@@ -26,7 +28,8 @@ def first_anywhere(text: str) -> str:
 def around_value(text: str) -> str:
     """Returns an invisible character that replaces a space or is at an end of an unquoted value, or else "".
 
-    Values with other non-ASCII characters are not checked, because their language may need such characters.
+    A value with visible non-ASCII characters is not checked: text in Persian, for example, needs zero-width
+    characters.
     """
     if text.isascii() or not _ANYWHERE.sub("", text).isascii():
         return ""

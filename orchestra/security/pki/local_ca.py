@@ -1,7 +1,8 @@
-"""The cluster's certificate authority (CA) for HTTPS sites with private names, such as in a home network.
+"""A certificate authority (CA) for the HTTPS sites that a cluster serves under private DNS names.
 
-`control/edge/certificates` issues the certificates of such sites from it. Users install its root certificate
-in their browsers, so the root has name constraints: clients reject anything that its key signs for a name
+It is meant for a home network, for example, and is separate from the CA of the Kubernetes API.
+`control/edge/certificates` issues the sites' certificates from it. Users install its root certificate in
+their browsers, so the root has name constraints: clients reject anything that its key signs for a name
 outside its domains, for an IP address, or for a purpose other than a TLS server.
 
 Keys and certificates are PEM. A parameter named `key` is the CA's private key.
@@ -63,12 +64,17 @@ def root_certificate(key: bytes, domains: Iterable[str]) -> bytes:
     """
     # `base_certificate` starts a builder with the fields that all certificates have, except the issuer.
     builder = base_certificate(_root_name(key), load_private(key).public_key(), is_authority=True)
-    constraints = x509.NameConstraints(list(map(x509.DNSName, dict.fromkeys(domains))), _ALL_ADDRESSES)
+    constraints = x509.NameConstraints(
+        permitted_subtrees=list(map(x509.DNSName, dict.fromkeys(domains))), excluded_subtrees=_ALL_ADDRESSES
+    )
     return _sign(builder.add_extension(constraints, critical=True), key)
 
 
 def permitted_domains(root: bytes, key: bytes) -> list[str]:
-    """Returns a root's domains. Raises: BadRequest unless `root_certificate` created it for this key."""
+    """Returns a root's domains. `root` and `key` are the entries tls.crt and tls.key of the CA's Secret.
+
+    Raises: BadRequest unless `root_certificate` created the root for this key.
+    """
     try:
         certificate = x509.load_pem_x509_certificate(root)
         permitted = certificate.extensions.get_extension_for_class(x509.NameConstraints).value

@@ -42,7 +42,7 @@ def prepare_hash(machine: KvStateMachine, revision: int = 0) -> Callable[[], Key
     The returned function may be called once, in any thread, while the state machine goes on applying
     commands. It takes about 1 µs for each key.
 
-    Raises: FutureRevision; Compacted, also for the compact revision itself, as in etcd.
+    Raises: FutureRevision; Compacted if `revision` is at or before the compact revision, as in etcd.
     """
     if 0 < revision <= machine.compact_revision:
         raise Compacted(machine.compact_revision)
@@ -51,15 +51,15 @@ def prepare_hash(machine: KvStateMachine, revision: int = 0) -> Callable[[], Key
     until = revision or machine.revision
     compacted = machine.compact_revision
     since = max(compacted, FIRST_REVISION)
-    keys = machine.keys()
+    snapshot = machine.keys()
     events = machine.history.after(since)
 
     def compute() -> KeyspaceHash:
         digest = blake2b(digest_size=4)
         # First the state at `since`, in key order: the keys that have not changed since then, and the old
-        # versions of those that have. `keys` is a snapshot of the sorted index of keys, which stores the
-        # KeyValues in short lists ("leaves"). `drain` yields these lists in order, and frees each one.
-        unchanged = (kv for leaf in keys.drain() for kv in leaf if kv.mod_revision <= since)
+        # versions of those that have. `drain` yields all KeyValues of the snapshot, sorted and in short
+        # lists, and empties the snapshot as it goes.
+        unchanged = (kv for chunk in snapshot.drain() for kv in chunk if kv.mod_revision <= since)
         previous = (event.prev_kv for event in events)
         overwritten = [kv for kv in previous if kv is not None and kv.mod_revision <= since]
         for kv in merge(unchanged, sorted(overwritten, key=_key), key=_key):

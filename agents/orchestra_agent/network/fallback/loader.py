@@ -1,9 +1,9 @@
-"""Starts and stops the fallback, which serves Services to pods that share the machine's network.
+"""Starts and stops the fallback, through which pods on the host network reach Services without cluster IPs.
 
-The fallback is part of the agent (the node daemon, like the kubelet). It gives Services loopback addresses
-(`services.py`), and writes their names into the pods' /etc/hosts (`hosts_files.py`). `node_network.py` turns
-it on wherever cluster IPs do not work in the machine's own network, because no nftables rules translate them
-there. Those two modules are imported only then.
+The fallback is part of the node agent (Orchestra's kubelet), and Kubernetes has nothing like it. It gives
+each Service a loopback address (`services.py`), and writes the Services' names into the pods' /etc/hosts
+(`hosts_files.py`). `node_network.py` turns it on if no nftables rules translate cluster IPs in the host
+network. `services.py` and `hosts_files.py` are not imported before that.
 """
 
 import asyncio
@@ -32,9 +32,11 @@ class Fallback:
     """Starts and stops the two parts of the fallback: the loopback addresses and the pods' hosts files.
 
     `proxy` is the agent's userspace proxy. It listens on the node ports and the loopback addresses, and its
-    `sync` method applies changes to them. `pods` returns the pods on the machine's network, and `record`
-    records an Event about a Service. `save(dump)` writes the bytes that `dump()` returns to disk. They hold
-    each Service's loopback address and ports, and are passed to `restore` after a restart.
+    `sync` method applies changes to them. `pods` returns the pods on the host network, and `record` records
+    an Event about a Service.
+
+    `save` persists each Service's loopback address and ports. It is called with a function that returns that
+    state as bytes. After a restart, the agent passes these bytes to `restore`.
     """
 
     def __init__(
@@ -64,9 +66,9 @@ class Fallback:
     def restore(self, stored: bytes, *, idle: bool) -> None:
         """Provides the addresses that were saved before the agent's restart. Call it before `turn_on`.
 
-        If the proxy cannot listen on a Service's own port, for example because another program has it, the
-        Service is served on a different port, which is saved too. `idle` means that no container is running.
-        Then no client relies on those saved ports, so they are forgotten and only the addresses are kept.
+        `stored` also has substitute ports: if the proxy cannot listen on a Service's port, for example
+        because another program uses it, it listens on another port. `idle` means that no container is
+        running. No client then relies on the substitute ports, so only the addresses are restored.
         """
         self._stored = stored
         self._idle = idle
@@ -82,7 +84,8 @@ class Fallback:
 
         if self._services is None:
             name = self._settings.name
-            # The seed chooses the block of loopback addresses, and differs between the agents of a machine.
+            # A hash of the seed chooses the range of loopback addresses to use. Several agents may run on one
+            # machine, and their data directories give them different seeds.
             seed = os.fsencode(self._settings.data_dir.absolute())
             try:
                 self._services = LoopbackServices(
@@ -123,7 +126,7 @@ class Fallback:
             await first_of(self._switched.wait(), *parts)
 
     def places(self, service: core.Service) -> list[tuple[ProxyPort, core.ServicePort]]:
-        """Returns the loopback address and port at which pods reach each port of a Service."""
+        """Returns, for each port of a Service, the proxy's loopback address and port that pods connect to."""
         return self._services.places(service) if self._services is not None else []
 
     async def write_names(self, pod: core.Pod) -> None:

@@ -3,6 +3,7 @@
 They run with or without a connection to the control plane. The node agent has one `StaticPodManager`, which
 watches the folder. A changed file gives a new pod with a new uid, which starts after the old pod has ended. A
 worker is the task that runs one pod, and the `PodRegistry` has all workers of the node, by their pod's uid.
+`registry.tell` sends a worker one of the messages in the module `events`, which are not Kubernetes Events.
 """
 
 import asyncio
@@ -60,7 +61,7 @@ def read_pods(paths: Mapping[Path, str], node: str) -> dict[Path, core.Pod | str
     return pods
 
 
-def _title(pod: core.Pod) -> str:
+def _namespaced_name(pod: core.Pod) -> str:
     return f"{pod.metadata.namespace}/{pod.metadata.name}"
 
 
@@ -75,7 +76,7 @@ def duplicate_manifests(pods: Mapping[Path, core.Pod]) -> dict[Path, Path]:
         pods, key=lambda path: (path.suffix.lower() not in _MANIFEST_SUFFIXES, len(path.name), path)
     )
     for path in by_precedence:
-        winner = winners.setdefault(_title(pods[path]), path)
+        winner = winners.setdefault(_namespaced_name(pods[path]), path)
         if winner != path:
             duplicates[path] = winner
     return duplicates
@@ -86,8 +87,8 @@ class StaticPodManager:
 
     While a file is invalid, the pod from its last valid content keeps running.
 
-    stored: takes a uid, and returns that pod from the agent's records on disk if it no longer runs, as after
-        a reboot. Otherwise it returns None.
+    stored: returns the agent's on-disk copy of the pod with a given uid, so that its file need not be parsed
+        again, for example after a reboot. It returns None if there is no copy, or the pod is still running.
     start: starts a pod.
     record: records a Kubernetes Event about the node.
     """
@@ -118,8 +119,9 @@ class StaticPodManager:
         self._duplicates: dict[Path, Path] = {}
         # The files that were invalid when the agent started.
         self._invalid_at_start: set[Path] = set()
-        # The uids of the pods that were running then. Any of them may belong to such a file, so they are not
-        # stopped until those files are fixed or removed. It is None before the first sync.
+        # The uids of the static pods that were running when the agent started. An invalid file does not show
+        # which pod it defines, so `_apply` stops none of these pods until all files in `_invalid_at_start`
+        # are fixed or removed. It is None before the first sync.
         self._protected_uids: set[str] | None = None
 
     def schedule_sync(self) -> None:
@@ -130,9 +132,12 @@ class StaticPodManager:
         """Reads the folder, then starts and stops pods."""
         await asyncio.to_thread(self._read_folder)
         while self._new_errors:
-            why = self._new_errors.pop(0)
-            self._record(instructions.RecordEvent("Warning", "FailedStaticPod", why, container=""))
+            self._record_failure(self._new_errors.pop(0))
         await self._apply()
+
+    def _record_failure(self, why: str) -> None:
+        """Records a Warning Event about the node. It concerns no particular container."""
+        self._record(instructions.RecordEvent("Warning", "FailedStaticPod", why, container=""))
 
     async def run(self) -> None:
         """Syncs at once, and again whenever the folder changes. It never returns."""
@@ -213,11 +218,10 @@ class StaticPodManager:
         known_duplicates = self._duplicates
         self._duplicates = duplicate_manifests(self._wanted)
         for path, winner in sorted(self._duplicates.items() - known_duplicates.items()):
-            why = (
-                f"{path}: is passed over, because {winner.name} has the pod {_title(self._wanted[path])} too"
-            )
+            pod_name = _namespaced_name(self._wanted[path])
+            why = f"{path}: is passed over, because {winner.name} has the pod {pod_name} too"
             log.warning("ignoring the manifest of a static pod", why=why)
-            self._record(instructions.RecordEvent("Warning", "FailedStaticPod", why, container=""))
+            self._record_failure(why)
         wanted = {pod.metadata.uid: pod for path, pod in self._wanted.items() if path not in self._duplicates}
         # Orchestra's built-in proxy for Ingresses runs as static pods too, but has no file in this folder.
         workers = [
@@ -234,15 +238,14 @@ class StaticPodManager:
             # `state.deleted` is true once the worker has handled a PodDeleted message.
             if unwanted and not worker.state.deleted:
                 log.info("stopping a static pod: its file was removed or changed", pod=worker.title)
-                # A deleted pod is usually "drained": it keeps running until the control plane confirms that
-                # no node routes new connections to it. For a static pod, that confirmation will not come.
-                # `grace_ns` is the pod's termination grace period.
-                await self._registry.tell(
-                    worker, events.PodDeleted(worker.state.plan.grace_ns, skip_drain=True)
-                )
+                grace_period_ns = worker.state.plan.grace_ns
+                # Normally a deleted pod keeps running until the control plane confirms that no node routes
+                # new connections to it. The control plane sends no such confirmation when a static pod's file
+                # is removed, so `skip_drain` skips that wait.
+                await self._registry.tell(worker, events.PodDeleted(grace_period_ns, skip_drain=True))
         # A worker's `title` is its pod's "namespace/name".
         titles = {worker.title for worker in workers}
         for uid, pod in wanted.items():
             # An old pod of the same name has to end first. Its removal triggers another sync.
-            if _title(pod) not in titles and self._registry.get(uid) is None:
+            if _namespaced_name(pod) not in titles and self._registry.get(uid) is None:
                 self._start(pod)

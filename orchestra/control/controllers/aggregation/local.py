@@ -1,7 +1,7 @@
 """Maintains the Local APIServices, like kube-apiserver's autoregister controller.
 
-A Local APIService has no Service, and means that the masters serve the API themselves. There is one for each
-version of each built-in API group, and of each group that CustomResourceDefinitions add.
+A Local APIService has no Service, and means that the control plane's own API servers serve the API. There is
+one for each version of each built-in API group, and of each group that CustomResourceDefinitions add.
 """
 
 import contextlib
@@ -60,9 +60,9 @@ class LocalApisReconciler:
     async def reconcile(self, key: str) -> ReconcileResult:
         """Creates missing APIServices, and corrects or deletes the APIServices of custom groups."""
         objects = self._objects
-        # Wait until this master knows the kinds of all stored CustomResourceDefinitions.
+        # `defined` loads the CustomResourceDefinitions into `objects.kinds`. Wait until it is up to date.
         await objects.defined.catch_up()
-        # Each resource is one served API version of a kind. `each.stored` describes the kind itself.
+        # A resource here is one served API version of a kind, and its `stored` is the `Kind` it belongs to.
         custom = (each for each in objects.kinds.resources() if not each.stored.is_built_in)
         wanted = {*BUILT_IN_PRIORITIES, *(f"{each.version}.{each.group}" for each in custom)}
         # This name stays free for the APIService that metrics-server's manifests create.

@@ -1,10 +1,10 @@
 """The set of lost nodes whose pods are removed from all Services at once.
 
-A node is *lost* when its agent (the node's daemon, like the kubelet) has disconnected. Normally, its pods are
-then marked as not ready one by one, and the EndpointSlices follow. When many nodes are lost together, writing
-thousands of pods would take many seconds and delay their replacements. The node lifecycle controller then
-*cuts off* these nodes by adding them to this set, and the EndpointSlice controller treats their pods as not
-ready, whatever the pods' statuses are.
+A node is *lost* when its node agent (Orchestra's kubelet) has disconnected. Normally, its pods are then
+marked as not ready one by one, and the EndpointSlices follow. When many nodes are lost together, updating
+thousands of pod statuses would take many seconds, and delay the creation of replacement pods. So the node
+lifecycle controller *cuts off* these nodes by adding them to this set, and the EndpointSlice controller
+treats their pods as not ready, whatever the pods' statuses are.
 """
 
 from collections.abc import Callable
@@ -16,8 +16,8 @@ class CutOffNodes:
     def __init__(self) -> None:
         # The EndpointSlice controller sets this. It is called with each node that is added or discarded.
         self.on_change: Callable[[str], None] = lambda node: None
-        # The monotonic time of the latest loss among the nodes that were added. The node lifecycle controller
-        # delays evictions while nodes are still being lost.
+        # The monotonic time of the latest loss among the nodes that were added. In a large outage, the node
+        # lifecycle controller delays evictions until shortly after this time, in case more nodes are lost.
         self.last_loss_ns = 0
         self._names: set[str] = set()
 

@@ -3,8 +3,8 @@
 It counts a namespace's objects once when a quota appears or its spec changes. Afterwards it applies only the
 changes that the informers report, so a reconcile need not read all objects again.
 
-`iterate_time_sliced` and `run_time_sliced` go through a list and a generator, and let other tasks run between
-the steps. `latest(old, new)` is the new state of an object, or the old one after a deletion.
+`iterate_time_sliced` iterates over a list, and `run_time_sliced` runs a generator and returns its result.
+Both let other tasks run in between. `latest(old, new)` is `new`, or `old` if the object was deleted.
 """
 
 from dataclasses import field
@@ -47,8 +47,8 @@ class _KindUsage:
 class QuotasReconciler:
     """Computes the usage of new quotas, and releases the usage of deleted objects.
 
-    It does not have to *charge* a quota for new objects, that is, add their usage to its status. The write of
-    each object does that in its own transaction.
+    It does not have to add the usage of a new object to a quota's status. The API server does that in the
+    same transaction that stores the object.
     """
 
     def __init__(self, context: ControllerContext) -> None:
@@ -75,7 +75,8 @@ class QuotasReconciler:
     def _kind_changed(self, kind: Kind) -> None:
         """Queues the quotas that count a kind which has been added to the API, or removed from it."""
         for quota in self._quotas.list():
-            if kind in quotas.kinds_counted(quota, [kind]):
+            # The result has the built-in kinds that the quota limits, and those of the given custom kinds.
+            if kind in quotas.kinds_counted(quota, known_kinds=[kind]):
                 self.queue.add(key_of(quota))
 
     def _cache(self, kind: Kind) -> Informer:
@@ -102,9 +103,9 @@ class QuotasReconciler:
     async def reconcile(self, key: Key) -> ReconcileResult:
         """Writes the quota's status if it has changed.
 
-        This cannot overwrite the usage that a concurrent write of an object adds to the status. If that write
-        is already in the quota as read here, the object is counted, because each cache is awaited up to the
-        quota's resourceVersion. If it comes later, the update of the status fails with a conflict.
+        The API server may add a new object's usage to the status at the same time, and that usage is not
+        lost. If it was added before the quota is read here, the object is counted, because each informer is
+        awaited up to the quota's resourceVersion. If it is added later, this update fails with a conflict.
         """
         quota = self._quotas.get(*key)
         if quota is None:
@@ -112,8 +113,8 @@ class QuotasReconciler:
         now_ns = self._context.clock.wall_ns()
         used = dict.fromkeys(quota.spec.hard, ZERO)
         usages = self._usages.setdefault(key, {})
-        # A terminating pod stops using quota, except `count/pods`, when its grace period ends. For each kind,
-        # this has the next such time, or None.
+        # When the grace period of a terminating pod ends, the pod stops counting towards every quota resource
+        # but `count/pods`. For each kind, this has the next such time, or None.
         expiries_ns = []
         object_count = 0
         # `stored` returns all kinds that the store holds, both built-in and custom.
@@ -131,6 +132,7 @@ class QuotasReconciler:
                 usage.tally.count(None, cache.get(key[0], name))
             async for name in iterate_time_sliced(list(usage.changes)):
                 usage.tally.count(*usage.changes.pop(name))
+            # `used_at` is a generator whose result is the total usage at that time, by resource name.
             used |= await run_time_sliced(usage.tally.used_at(now_ns))
             expiries_ns.append(usage.tally.next_ns())
             object_count += usage.tally.size
@@ -138,6 +140,6 @@ class QuotasReconciler:
         if updated.status != quota.status:
             await self._context.objects.update(updated, subresource="status")
         next_ns = min(filter(None, expiries_ns), default=None)
-        # Requeues the quota for `next_ns`, if any. The cooldown is a pause during which the quota is not
-        # reconciled again, even if objects change. It grows with the number of objects, and is 0 for a few.
+        # Requeues the quota for `next_ns`, if any. The cooldown is a pause before the next reconcile, even if
+        # objects change. It grows with `object_count`: 50 ms for a thousand objects.
         return requeue_at(next_ns, now_ns, cooldown_ns=cooldown_ns_for(object_count))

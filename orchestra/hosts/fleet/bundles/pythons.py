@@ -4,7 +4,7 @@
 along with Orchestra. A `BundlePart` is such an archive, with the name of the folder to unpack it into.
 
 The parameter `platform` has the hosts' architecture and C library, and the version of Python to download.
-`workspace` provides a download cache, a scratch folder, and a callback for messages to the user.
+`workspace` provides a download cache, temporary paths (`new_path`), and messages to the user (`report`).
 """
 
 import asyncio
@@ -66,14 +66,15 @@ async def python_for(platform: HostPlatform, version: str, workspace: BuildWorks
         folder = workspace.new_path()
         scratch_path = workspace.new_path()
         await _fetch(channel, platform, folder, workspace)
+        # PARTS is the folder on each host under which all archives are unpacked.
         path_on_hosts = f"{PARTS}/{name}"
         await asyncio.to_thread(_pack, folder / "packages", path_on_hosts, scratch_path)
-        workspace.add_to_cache(scratch_path, archive, CACHED_ARCHIVES_MAX)
+        workspace.add_to_cache(scratch_path, archive, count_max=CACHED_ARCHIVES_MAX)
     return BundlePart(name, archive)
 
 
 async def _fetch(channel: str, platform: HostPlatform, folder: Path, workspace: BuildWorkspace) -> None:
-    """Downloads the conda packages into `folder`/packages, by running the program `conda.py`."""
+    """Downloads the conda packages into `folder`/packages. The module `conda` does that in a subprocess."""
     arguments = [
         channel,
         _SUBDIRS[platform.arch],
@@ -107,6 +108,7 @@ async def _ensure_rattler(workspace: BuildWorkspace) -> list[str]:
     if not folder.exists():
         scratch_path = workspace.new_path()
         arguments = "--only-binary=:all:", f"--target={scratch_path}", _RATTLER
+        # If pip is missing, the error message is "<needed_by> needs pip".
         if failure := await run_pip("install", *arguments, needed_by="a Python for hosts"):
             raise OrchestraError(f"pip cannot install py-rattler, which downloads a Python:\n{failure}")
         workspace.add_to_cache(scratch_path, folder, count_max=2)
@@ -116,8 +118,8 @@ async def _ensure_rattler(workspace: BuildWorkspace) -> list[str]:
 def _pack(packages: Path, prefix: str, archive: Path) -> None:
     """Packs the needed files of the conda packages that are in the folder `packages`.
 
-    `prefix` is the path of the unpacked archive on hosts. It is written into the files that have to contain
-    the path of the installation.
+    `prefix` is the path of the unpacked archive on hosts. It replaces the placeholder that conda packages
+    have for their installation path.
     """
     from orchestra.hosts.fleet.bundles.conda_packages import CORRUPTION_ERRORS, files_of
 

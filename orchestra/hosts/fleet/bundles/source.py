@@ -1,10 +1,11 @@
-"""Collects Orchestra's own files, so that `orchestra fleet` can install them on hosts.
+"""Collects Orchestra's own files, which the command `orchestra fleet` installs on hosts over SSH.
 
 They come from the running program, from a wheel, or from a checkout. Together they form a "release", which is
 named by Orchestra's version and a hash of the files.
 
-A `PackedFile` has a path within the release's archive, and the content. Its optional third field is the path
-of the same module in the running Orchestra, whose .pyc file is reused if the two sources are identical.
+A `PackedFile` has a path within the release's archive, and the content. Its `local_copy` is the path of the
+same file in the running Orchestra. If both have the same content, the existing .pyc file is packed, which
+saves compiling it.
 """
 
 import asyncio
@@ -43,8 +44,8 @@ class ReleaseSource:
     version: str
     # The libraries that it depends on (PEP 508), without optional ones.
     requirements: tuple[str, ...]
-    # The files of Orchestra's packages, and a METADATA file. `running_source` needs that file when
-    # `orchestra fleet` is later run on one of the hosts, to install this release on further hosts.
+    # The files of Orchestra's packages, and a METADATA file. With it, the Orchestra on a host can look up its
+    # own requirements, as `running_source` does, and so can install itself on further hosts.
     files: tuple[PackedFile, ...]
 
     @cached_property
@@ -84,12 +85,12 @@ def running_source() -> ReleaseSource:
         for path in sorted((parent / package).rglob("*")):
             name = path.relative_to(parent).as_posix()
             if _is_shipped(name) and path.is_file():
-                files.append(PackedFile(name, path.read_bytes(), path))
+                files.append(PackedFile(name, path.read_bytes(), local_copy=path))
     return _with_metadata(__version__, requirements, files)
 
 
 def _package_parents() -> dict[str, Path]:
-    """Returns the folder that contains each of Orchestra's packages. In a checkout these differ."""
+    """Returns each package's parent folder. In a checkout, the two packages have different parents."""
     parents = {}
     for package in _PACKAGES:
         spec = importlib.util.find_spec(package)
@@ -125,7 +126,7 @@ def _read_wheel(path: Path) -> ReleaseSource:
             if canonicalize_name(metadata.get("Name", "")) != _DISTRIBUTION:
                 raise OrchestraError(f"{path} is not a wheel of {_DISTRIBUTION}")
             files = (
-                PackedFile(name, wheel.read(name), parents[name.partition("/")[0]] / name)
+                PackedFile(name, wheel.read(name), local_copy=parents[name.partition("/")[0]] / name)
                 for name in filter(_is_shipped, names)
             )
             version = Version(metadata.get("Version", ""))
@@ -141,7 +142,7 @@ async def _build_wheel(checkout: Path, workspace: BuildWorkspace) -> Path:
     workspace.report(f"pip builds a wheel of {checkout}")
     folder = workspace.new_path()
     arguments = "--no-deps", f"--wheel-dir={folder}", str(checkout)
-    # `needed_by` is only for the error message if pip is missing.
+    # If pip is missing, the error message is "<needed_by> needs pip".
     if failure := await run_pip("wheel", *arguments, needed_by=str(checkout)):
         raise OrchestraError(f"pip cannot build a wheel of {checkout}:\n{failure}")
     (wheel,) = folder.glob("*.whl")

@@ -10,8 +10,8 @@ from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 
 _LINE_LENGTH_MAX = 300
 # Each entry is a pattern for a line of ssh's output, and the template of the message. The first match counts.
-# {host} is the host, {login} ssh's arguments to reach it, {forget} the command that deletes its known key,
-# and {line} the matching line.
+# {host} is the host, {login} ssh's arguments to reach it, {forget} the command that removes its key from
+# known_hosts, and {line} the matching line.
 _SSH_MESSAGES = (
     (
         "IDENTIFICATION HAS CHANGED",
@@ -22,7 +22,7 @@ _SSH_MESSAGES = (
         "the host key of {host} or of its jump host is not known: run `ssh {login}` once, and check the key",
     ),
     (
-        # The "agent" in this message is ssh-agent.
+        # ssh has offered the keys in ssh-agent one by one, and the server has given up before the right one.
         "Too many authentication failures",
         "{host} refuses the first keys of your agent: set IdentityFile and IdentitiesOnly in ~/.ssh/config",
     ),
@@ -66,8 +66,9 @@ def wants_password(output: str) -> bool:
 
 def explain_ssh_failure(host: InventoryHost, output: str) -> str:
     """Returns a message that explains why no script can start on a host, given the output of ssh and sudo."""
-    # An InventoryHost without a port prints as [USER@]TARGET.
-    login = (f"-p {host.port} " if host.port else "") + str(InventoryHost(host.target, host.user))
+    # This copy of the host has no port, so its string is [USER@]TARGET.
+    destination = str(InventoryHost(host.target, host.user))
+    login = (f"-p {host.port} " if host.port else "") + destination
     known_hosts_name = re.search(r"Host key for ([\w.:\[\]-]+) has changed", output)
     forget = f"ssh-keygen -R '{known_hosts_name[1] if known_hosts_name else host.target}'"
     for pattern, template in (*_SUDO_MESSAGES, *_SSH_MESSAGES):

@@ -4,10 +4,10 @@ A master (a control plane server) uses it instead of the built-in Raft store whe
 etcd://HOST:PORT address. `connection.py` handles retries and failover between etcd's members, and `watch.py`
 serves the watches from one shared etcd watch of all keys, a `ChangeStream`.
 
-`connection.call` passes its function an `endpoint`, which is one etcd member. Its argument `repeatable` says
-that the call is idempotent, and its argument `request` serves only for error messages. The gRPC metadata from
-`endpoint.login` has the authentication token. `metadata_requiring_leader` also makes a call fail if the
-member has no Raft leader.
+`connection.call(send, repeatable=..., request=...)` calls `send` with an `endpoint`, which is one etcd
+member. `repeatable` says that the call is idempotent, and `request` supplies the key or lease that an error
+message names. `endpoint.login.metadata` is gRPC metadata with the authentication token. Its variant
+`metadata_requiring_leader` also makes a call fail if the member has no Raft leader.
 """
 
 import asyncio
@@ -60,9 +60,11 @@ class EtcdStore:
         self._page_keys = PAGE_KEYS
         # The newest revision to which etcd is known to be compacted.
         self._compacted_at = 0
-        self._watches = EtcdWatches(revision, lambda: self._revision, self._open_stream)
-        # The supervisor runs named background tasks, and restarts those that crash. The first one reads the
-        # ChangeStream, and the second moves it to another member when it stalls.
+        self._watches = EtcdWatches(
+            revision, newest_revision=lambda: self._revision, open_stream=self._open_stream
+        )
+        # The supervisor runs named background tasks, and restarts those that crash. The task "changes" reads
+        # the ChangeStream, and the watchdog moves that stream to another member when it stalls.
         self._supervisor = Supervisor("etcd", rng=connection.rng)
         self._supervisor.start("changes", self._watches.run)
         self._supervisor.start("changes/watchdog", self._watches.restart_when_stalled)
@@ -217,6 +219,7 @@ class EtcdStore:
                 request=request,
             )
         except FutureRevision as error:
+            # etcd's error has no revisions. Add the one that was asked for, and the newest known one.
             raise FutureRevision(requested_revision(request), self._revision) from error
         except Compacted as error:
             raise await self._compacted_error() from error
@@ -226,7 +229,8 @@ class EtcdStore:
     async def txn(self, request: Txn) -> TxnResult:
         """Runs a transaction in etcd.
 
-        Raises: CommandRefused if it is rejected and has changed nothing; StoreUnavailable, NoSpace.
+        Raises: CommandRefused (the base class of etcd's rejections, after which nothing has changed),
+        StoreUnavailable, NoSpace.
         """
         check_txn(request)
         message = messages.txn_request(request)
@@ -248,7 +252,7 @@ class EtcdStore:
     def watch(
         self, key: bytes, range_end: bytes = b"", *, start_revision: int = 0, prev_kv: bool = False
     ) -> EtcdWatch:
-        """Watches a range from start_revision on (0: from the one after `revision`). Raises: EmptyKey."""
+        """Watches a range from `start_revision` on, where 0 means `self.revision + 1`. Raises: EmptyKey."""
         if not key:
             raise EmptyKey
         return self._watches.watch(key, range_end, start_revision, prev_kv)
@@ -322,12 +326,14 @@ class EtcdStore:
             raise await self._compacted_error() from error
         self._on_header(answer.header)
         self._compacted_at = max(self._compacted_at, revision)
+        # Drop the same history from the recent events that are kept in memory for watches.
         self._watches.compacted(revision)
 
     async def _compacted_error(self) -> Compacted:
         """Returns a Compacted error with the compact revision, which etcd's own error lacks."""
-        # Only the response to a watch from a compacted revision contains it.
-        stream = self._open_stream(1)
+        # etcd reveals that revision only when it refuses a watch that starts too early, so start such a
+        # watch.
+        stream = self._open_stream(start_revision=1)
         try:
             async with asyncio.timeout(self._connection.timeout_seconds):
                 await stream.read()

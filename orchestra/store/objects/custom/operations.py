@@ -1,18 +1,20 @@
 """The write requests that create and update custom objects.
 
-`writing.py` builds them, and `writes/chain.py` calls their methods. An object goes through defaulting,
-admission and validation in the CRD version of the request (`form`), and is converted to the storage version
-in `commit`. The `converter` does that, if necessary through the CRD's conversion webhook.
+`writing.py` builds them, and `writes/chain.py` calls their methods. The attribute `form` is the CRD version
+that the request uses. An object goes through defaulting, admission and validation in that version. In
+`commit`, the `converter` converts it to the storage version, if necessary through the conversion webhook.
 
 A custom object has typed metadata, and keeps all its other fields as JSON in `content`. To "settle" the
-content is to prune it and set its defaults by the version's schema. `schemaHash` is the hash of that schema,
-or 0 if the content may not be settled. A client's write through the REST or gRPC API is "strict": it gets
-exactly Kubernetes' checks. The writes of Orchestra's own controllers are not strict, and skip some of them.
+content is to prune it and set its defaults by the version's schema. An object's `schemaHash` is the hash of
+the schema by which it was settled, or 0 if it is not known to be settled.
 
-The base classes supply `obj` (the object to store), `old` (the object before an update), `is_large` (whether
-one of the two is so large that it is processed in a thread), and `removes` (whether the write deletes the
-object, because it drops the last finalizer). After the mutating admission, `prepare` turns `obj` into its
-final form, and returns False if the write would change nothing.
+A client's write through the REST or gRPC API is "strict": it gets exactly Kubernetes' checks. The writes of
+Orchestra's own controllers are not strict, and skip some of them.
+
+The base classes supply `obj` (the object to store), `old` (the object before an update), `existing` (`old`,
+where that cannot be None), `is_large` (whether `obj` or `old` is so large that it is processed in a thread),
+and `removes` (whether the write deletes the object, because it drops the last finalizer). After the mutating
+admission, `prepare` turns `obj` into its final form, and returns False if the write would change nothing.
 """
 
 from collections.abc import Callable
@@ -61,7 +63,7 @@ class _CustomWrite(WriteRequest[CustomObject]):
 
     @property
     def is_verbatim(self) -> bool:
-        """Whether the content stays as it is stored, unchecked and unconverted."""
+        """Whether this is a controller's update of only the metadata, which skips schema and conversion."""
         return False
 
     async def run_pure_step(self, step: Callable[[], T]) -> T:
@@ -77,6 +79,7 @@ class _CustomWrite(WriteRequest[CustomObject]):
             return
         # Sets the object's apiVersion and kind to those of the request.
         self.form.adopt(obj)
+        # Removes duplicate ownerReferences from a strict write.
         self._drop_repeated_owners()
         if obj.content == self._settled:
             return
@@ -120,7 +123,6 @@ class _CustomWrite(WriteRequest[CustomObject]):
             return await committer.commit(self, kv)
         as_read = await self._convert()
         if self.stored is not None and _is_same(self.obj, self.stored):
-            # Nothing changes, so return `old`. `existing` is `old`, typed as not None.
             return Written(self.existing)
         # Convert the response before the commit, so that a failing webhook cannot fail a committed write.
         [response] = await self.converter.converted([as_read], self.form)
@@ -132,7 +134,7 @@ class _CustomWrite(WriteRequest[CustomObject]):
 
     async def _convert(self) -> CustomObject:
         """Converts `obj` to the storage version. Returns it with the defaults that a later read will add."""
-        storage = self.form.definition.storage
+        storage = self.form.definition.storage  # The CRD's storage version.
         obj = self.obj
         obj.schemaHash = self.form.schema_hash if obj.content == self._settled else 0
         [obj] = await self.converter.converted([obj], storage)
@@ -142,9 +144,9 @@ class _CustomWrite(WriteRequest[CustomObject]):
         as_read: CustomObject = await run_in_thread_if_long(
             is_long and not obj.schemaHash, lambda: storage.read(obj)
         )
-        # `as_read` may have more defaults than `obj`, such as those of a new object's status. They must not
-        # be stored, so `obj` is stored then. If the contents are equal, store `as_read`: it has the
-        # `schemaHash`, so later reads need not settle it again.
+        # If the contents are equal, store `as_read`: it has the `schemaHash`, so later reads need not settle
+        # it again. Otherwise store `obj`, because defaults that only a read adds are not to be stored. For
+        # example, a create drops the status, and a read then fills in the status's defaults.
         self.obj = as_read if as_read.content == obj.content else obj
         return as_read
 
@@ -203,6 +205,7 @@ class CustomUpdate(_CustomWrite, UpdateWrite[CustomObject]):
             strict.check_update(wanted, old, self._strategy_subresource)
         if self.subresource == "status":
             given = wanted.metadata
+            # Raises Conflict if the request names another uid or resourceVersion than `old` has.
             lifecycle.check_same_object(self.kind, old.metadata, given.uid, given.resourceVersion)
             self.obj = copy_of(old)
             self.obj.content = rules.with_status_of(old.content, wanted.content)
@@ -211,7 +214,8 @@ class CustomUpdate(_CustomWrite, UpdateWrite[CustomObject]):
                 wanted.content = rules.with_status_of(wanted.content, old.content)
             wanted.schemaHash = old.schemaHash
             self.obj = lifecycle.prepare_update(wanted, old, subresource="", now_ns=now_ns)
-        # Sets metadata.managedFields, which are stored as compressed bytes.
+        # Sets metadata.managedFields of `obj` from its compressed form, the "pack". If only their timestamps
+        # would change, `obj` gets those of `old` instead.
         recording.attach_pack(self.obj, old, self.packed_managed_fields or b"")
         self.removes = lifecycle.is_ready_for_removal(self.obj)
         return not _is_same(self.obj, old) or (not self.is_verbatim and self._is_outdated)

@@ -1,17 +1,20 @@
 """The write chain: the steps that every write goes through, from any API or controller.
 
-A verb in `verbs/` builds a write request with the desired object. `WriteChain` sets defaults, records field
-managers, runs mutating admission, validates, runs validating admission, and commits. If another write came
-between the reads and the transaction, `Retrier` has the verb build a new request and repeats the steps.
+The modules in `verbs/` implement the API's verbs, such as update and patch, and build a write request with
+the desired object. `WriteChain` sets defaults, records field managers, runs mutating admission, validates,
+runs validating admission, and commits. If another write came between the reads and the transaction, `Retrier`
+asks its caller for a new request, and repeats the steps.
 
 Rules for specific kinds are in their strategies and in the admission plugins. Webhooks and admission policies
 ("reviewers") run after the plugins. Admission reads other objects from caches, and records their revisions as
 the request's preconditions, which the transaction checks.
 
-Steps on large objects run in a thread, so that they do not block the event loop. Between the steps,
-`yield_if_due` waits for a later iteration of the loop if the current one has already taken too long. A
-"value" in this module is one field or list item of an object; the number of values is limited because it
-determines the cost of a write.
+Steps on large objects run in a thread, so that they do not block the event loop: `run_pure_for_kind` uses one
+if its second argument is true. Between the steps, `yield_if_due(for_response=True)` lets other tasks run if
+the current loop iteration has already spent its time budget for API responses.
+
+A "value" in this module is one field or list item of an object, at any depth. Orchestra limits the number of
+values in an object, because it determines the cost of a write.
 
 `GuardedStore` is the etcd-like key-value store, and its `holds` tells whether comparisons are still true.
 `DefinedKinds` is the cache of the CustomResourceDefinitions. A "pending" write is one that is not committed
@@ -22,8 +25,8 @@ In a request, `obj` is the desired object and `old` the stored one, which is Non
 `old` where that cannot be None. `write_options.strict` asks for exactly Kubernetes' validation, as the REST
 API does. `write_options.manager`, the field manager, is empty for Orchestra's own controllers.
 
-When a controller creates many pods from one template, the first pod goes through all steps. The others can be
-copies of the result, whose requests are "preadmitted": they skip every step but the commit.
+When a controller creates many pods from one template, only the first pod goes through all steps. The other
+pods can be copies of its result. Their requests are "preadmitted": they skip every step but the commit.
 """
 
 import asyncio
@@ -106,7 +109,7 @@ _CHANGES_MANAGED_FIELDS = (CreateWrite, UpdateWrite)
 
 # The size limit, for each kind, of the cache of plugins by operation and subresource.
 _PLUGIN_CACHE_MAX: Final = 64
-# A stored object that is over the limit of values may gain this many in one write, such as a few labels.
+# An object that is already stored with too many values may gain this many more per write, such as labels.
 _GROWTH_OVER_LIMIT: Final = 100
 # Counting the values of a stored object stops here. No object that fits into the store has this many.
 _STORED_VALUES_MAX: Final = 10_000_000
@@ -123,7 +126,7 @@ class FieldManagers:
         """Computes the compressed ("packed") managedFields, after defaulting and before mutating admission.
 
         A server-side apply has computed them already. Deletes, pod bindings and allocations (such as of a
-        Node's pod CIDR) do not change them, and neither does a write with the option `keeps_managers`.
+        Node's pod CIDR) do not change them. With the option `keeps_managers`, the stored ones are kept.
         """
         write_options = request.write_options
         if write_options.keeps_managers:
@@ -131,8 +134,8 @@ class FieldManagers:
         elif request.packed_managed_fields is None and isinstance(request, _CHANGES_MANAGED_FIELDS):
             if request.subresource == "status" and not write_options.manager:
                 # A fast path for the most common write: a status update by one of Orchestra's controllers.
-                # This returns the stored managedFields, or None if a manager owns a status field, in which
-                # case they are computed below.
+                # If no manager owns a status field, the stored managedFields stay valid, and this call
+                # returns them. Otherwise it returns None, and they are computed below.
                 request.packed_managed_fields = recording.pack_kept_by_internal_status_write(request.existing)
                 if request.packed_managed_fields is not None:
                     return
@@ -143,19 +146,19 @@ class FieldManagers:
         """Returns the context for recording a write: its field manager, API version, subresource and time."""
         return WriteScope(
             write_options.manager,
-            # `view` is the API version in which a patch or an apply is written. None means the stored one.
+            # `view` is the API version that the request uses. None means the kind's storage version.
             write_options.view or self.form_in_version(kind, kind.api_version) or Resource(kind),
             subresource,
             self._clock.wall_ns() // NS_PER_SECOND,
             lambda api_version: self.form_in_version(kind, api_version),
-            # A write to a subresource other than `scale` ignores the metadata, except through the REST API.
+            # A non-strict write to a subresource such as `status` ignores changes to the metadata.
             writes_metadata=write_options.strict or subresource in ("", "scale"),
         )
 
     def form_in_version(self, kind: Kind, api_version: str) -> Resource | None:
         """Returns the kind's Resource in an API version, or None. It also finds unserved versions of CRDs.
 
-        A `Resource` describes one API version of a kind. Its `stored` is the kind as the store has it.
+        A `Resource` describes one API version of a kind. Its `stored` is the version-independent `Kind`.
         """
         if (defined := self._kinds.definition(kind)) is not None:
             return defined.versions.get(api_version)
@@ -165,7 +168,10 @@ class FieldManagers:
 
 
 class _PluginsByStep(NamedTuple):
-    """The admission plugins for one kind, operation and subresource, by the method that they override."""
+    """The admission plugins for one kind, operation and subresource.
+
+    The fields have the plugins that override `mutate`, `admit` (validation) and `after_commit`, respectively.
+    """
 
     mutating: Sequence[Plugin[Any]]
     admitting: Sequence[Plugin[Any]]
@@ -251,6 +257,7 @@ class WriteChain:
         if not request.kind.is_built_in:
             # Make the cached revision of the kind's CustomResourceDefinition a precondition.
             await self._defined.admit(request)
+        # `review` runs the webhooks and admission policies that match this write. It is None if none does.
         review = self._review_dispatcher.begin(request)
         if review is not None and kv is not None and is_pending(kv.mod_revision):
             # `kv` comes from a pending write. A reviewer must not see an object that may never be stored.
@@ -258,7 +265,6 @@ class WriteChain:
         if request.write_options.hidden_annotations and request.operation is UPDATE:
             _keep_hidden_annotations(request)
         is_large = (kv is not None and len(kv.value) > OFFLOAD_THRESHOLD_BYTES) or request.is_large
-        # `run_pure_for_kind` runs a step in a thread if its second argument is true.
         if is_large:
             await run_pure_for_kind(request.kind, is_large, partial(self._default_large, request))
         else:
@@ -273,7 +279,8 @@ class WriteChain:
             await plugin.mutate(request)
         if review is not None:
             await review.mutate(partial(_mutate_again, plugins.mutating, request))
-        # Unless `is_mutated` is set, `prepare` assumes that a status update has changed only the status.
+        # Tells `prepare` whether admission may have changed the object. If not, it can assume that a status
+        # update has changed only the status.
         request.is_mutated = review is not None or bool(plugins.mutating)
         now = self._clock.wall_ns()
         if request.is_mutated and not is_large:
@@ -283,7 +290,7 @@ class WriteChain:
         if is_large:
             is_changed = await run_pure_for_kind(request.kind, is_large, prepare)
         else:
-            # For a custom object, this uses a thread if a large schema has yet to be compiled.
+            # `run_pure_step` uses a thread if the custom kind has a large schema that is not compiled yet.
             is_changed = prepare() if request.kind.is_built_in else await request.run_pure_step(prepare)
         if not is_changed:
             # As in Kubernetes, an API request gets its warnings and is reviewed even if it changes nothing.
@@ -304,7 +311,7 @@ class WriteChain:
             else:
                 run_inline(_validate, request)
         except TooSlowForInline:
-            # The jobs of one named queue run one at a time.
+            # Calls with the same `queue_name` run one at a time, so slow validations take only one thread.
             await compute_in_thread(partial(_validate, request), queue_name="schemas")
         for plugin in plugins.admitting:
             if is_large:
@@ -330,7 +337,8 @@ class WriteChain:
     def _default_large(self, request: WriteRequest) -> None:
         """Sets the defaults and the field managers of a large object.
 
-        The size limits are checked again after defaulting, which can add many values.
+        Except for CRDs and custom objects, the size limits are checked again after defaulting, which can add
+        many values.
         """
         check_size_limits(request)
         request.set_defaults()
@@ -370,7 +378,8 @@ class Retrier:
         """Creates an object. Raises: AlreadyExists, Conflict, and what the chain raises."""
         for _ in range(CREATE_TRIES):
             request = await attempt()
-            # Whether the name comes from generateName, so that another attempt gets a different one.
+            # Whether the name comes from generateName, so that another attempt gets a different one. That is
+            # so for every preadmitted pod.
             is_generated = request.is_preadmitted or not request.obj.metadata.name
             written: Written[ObjectT] | WriteConflict = await self._chain.write(request)
             if isinstance(written, Written):
@@ -420,7 +429,7 @@ class Retrier:
                 return written
             kv = written.kv
             if conflicts >= WRITE_TRIES_WITHOUT_BACKOFF:
-                backoff = backoff or Backoff(1, 100, rng=self._rng)
+                backoff = backoff or Backoff(initial_ms=1, limit_ms=100, rng=self._rng)
                 await asyncio.sleep(backoff.next_ms() / 1000)
                 kv = await self._store.get(read.key)
         raise conflict_error(kind, name)
@@ -484,7 +493,8 @@ class Retrier:
 def _keep_hidden_annotations(request: WriteRequest) -> None:
     """Restores the annotations that an update lacks because the API has hidden them from this client.
 
-    The REST API hides Orchestra's own annotations from Terraform, which would otherwise remove them.
+    The REST API hides the annotations that Orchestra adds to objects from Terraform. Terraform would
+    otherwise see them as drift from its configuration, and remove them.
     """
     from orchestra.objects.ownership.hidden_annotations import hidden_from
 
@@ -522,7 +532,7 @@ def check_size_limits(request: WriteRequest) -> None:
     # Imported here, because few clusters have a large object.
     from orchestra.objects.validation.size_limits import exceeded_size
 
-    # The result is a size limit that the write exceeds, which allows at most `most` of some `unit`.
+    # The result is None, or a limit that the write exceeds: `most` is the number, and `unit` what it counts.
     if (size := exceeded_size(new, old)) is not None:
         raise TooLarge(f"Request entity too large: {subject} has more than {size.most} {size.unit}")
 
@@ -548,7 +558,8 @@ def _validate(request: WriteRequest) -> None:
     """Validates a write. Raises Invalid for violations that refuse it, and sends the others as warnings."""
     write_options = request.write_options
     found = request.violations()
-    # A lenient violation is one that Orchestra 0.4.0 accepted. It refuses only strict writes.
+    # A violation is `lenient` if Orchestra's earlier release 0.4.0 accepted such objects. For backward
+    # compatibility it is only a warning, unless the write is strict.
     refusing = [each for each in found if write_options.strict or not each.lenient] if found else found
     if refusing:
         kind = request.kind.kind
@@ -556,6 +567,7 @@ def _validate(request: WriteRequest) -> None:
             # Convert the violations to Kubernetes' wording. Those from a custom kind's schema already use it.
             prefix = "" if request.kind.is_built_in else "metadata"
             worded = (as_in_kubernetes(each) if each.path.startswith(prefix) else each for each in refusing)
+            # For some kinds, Kubernetes reports other field paths than the API's: those of its internal type.
             path_of = strategy_of(request.kind).kubernetes_path_translator(request.obj)
             refusing = list(dict.fromkeys(each._replace(path=path_of(each.path)) for each in worded))
         raise invalid(kind, request.name, refusing)

@@ -1,8 +1,8 @@
 """Sends the requests that only the Raft leader can answer: about leases, membership and leadership transfer.
 
-`Member` and `ReplicatedLog` call it on every member (replica of the store), and `leader/service.py` answers.
-A lease is the store's TTL for keys, as in etcd. A request is a `pb.Ask`, whose oneof "question" holds the
-operation. In the `pb.Answer`, `refusal` is empty on success, and otherwise the class name of the error.
+Every member (replica of the store) has a `LeaderClient`, and `leader/service.py` answers it. A lease is the
+store's TTL for keys, as in etcd. A request is a `pb.Ask`, whose oneof "question" holds the operation. In the
+`pb.Answer`, `refusal` is empty on success, and otherwise the class name of the error.
 """
 
 import asyncio
@@ -22,8 +22,8 @@ _NOT_LEADER_RESEND_DIVISOR = 5
 class LeaderClient:
     """Sends a request to the leader, and resends it until a leader answers or the request times out.
 
-    One leader executes a request only once, however often it arrives. But a new leader may get a request
-    that the previous leader has already executed.
+    A leader executes each request only once, however often it receives it. But after a change of leader, the
+    new one may get a request that the previous one has already executed.
     """
 
     def __init__(
@@ -50,8 +50,8 @@ class LeaderClient:
         self._resend_seconds = resend_seconds
         # The id of the leader, or 0 if there is none.
         self._leader = 0
-        # By request id: the future for the next answer, and the name of a refusal to ignore ("" for none).
-        # The future gets None if the request has to be sent again at once.
+        # By request id: the future for the next answer, and the argument `ignored` of `_wait`. The future
+        # gets None if the request has to be sent again at once.
         self._waiting: dict[int, tuple[asyncio.Future[pb.Answer | None], str]] = {}
         # Why this client fails all requests; None while it works.
         self._closed_reason: str | None = None
@@ -66,7 +66,8 @@ class LeaderClient:
                 # This member no longer leads, or the renewal never reached the Raft log. It has not taken
                 # effect, so it is safe to send it as an ordinary request.
                 pass
-        return (await self.ask(pb.Ask(keep_alive=lease))).number
+        answer = await self.ask(pb.Ask(keep_alive=lease))
+        return answer.number  # The lease's remaining seconds.
 
     async def ask(self, request: pb.Ask) -> pb.Answer:
         """Returns the leader's answer. Raises: MembershipRefused, LeaseNotFound, StoreUnavailable."""
@@ -97,7 +98,7 @@ class LeaderClient:
                 answer = await self._answer(request)
             else:
                 if self._leader:
-                    self._send((LeaderRequest(self._own_id, self._leader, request),))
+                    self._send((LeaderRequest(frm=self._own_id, to=self._leader, question=request),))
                 answer = await self._wait(request.id, self._resend_seconds)
             if self._leader:
                 attempts += 1
@@ -109,7 +110,10 @@ class LeaderClient:
                 return _raise_refusal(request, answer, attempts)
 
     async def _wait(self, id_: int, seconds: float, ignored: str = "") -> pb.Answer | None:
-        """Returns the next answer whose refusal is not `ignored`, or None on a timeout or a new leader."""
+        """Returns the next answer to a request, or None on a timeout or a change of leader.
+
+        If `ignored` is the class name of an error, answers with that refusal are skipped.
+        """
         waiting: asyncio.Future[pb.Answer | None] = asyncio.get_running_loop().create_future()
         self._waiting[id_] = waiting, ignored
         try:
@@ -159,7 +163,7 @@ def _raise_refusal(request: pb.Ask, answer: pb.Answer, attempts: int) -> pb.Answ
     ):
         return answer
     if refusal == LeaseNotFound.__name__:
-        # Both kinds of request, a renewal and a query for the remaining time, hold the lease's id.
+        # The request either renews a lease or asks for its remaining time. The field that is set has its id.
         raise LeaseNotFound(request.keep_alive or request.remaining)
     if refusal == NoSpace.__name__:
         # The store's disk is full.

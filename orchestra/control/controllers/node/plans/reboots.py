@@ -1,13 +1,17 @@
 """Plans the reboots of nodes, one at a time: which node is next, and the next step of the current reboot.
 
-These are pure functions, which the reboot controller (`node.reboots`) calls. The agent is the daemon on each
-node, like the kubelet, and the masters are the control plane servers. A pod is "healthy" if it is ready and
-counts as available for a PodDisruptionBudget.
+Coordinated reboots are a feature of Orchestra that Kubernetes lacks. These are pure functions, which the
+reboot controller (`node.reboots`) calls. The node agent is Orchestra's kubelet, and the masters are the
+control plane servers. A pod is "healthy" if it is ready, has left the phase Pending, and is not terminating.
 
-A `Reboot` is a record in an annotation of the Node. `since` is when its current stage began, `message` says
-what it waits for or why it ended, and `force` allows it to evict pods that have no controller. `masters` is
-how many masters ran before the drain, and `ready` how many ready pods each affected workload had then. `at`
-returns a copy of the record in another stage.
+A `Reboot` is a record in an annotation of the Node. `reboot.at(stage, now)` returns a copy that has entered
+another stage. Its main fields are:
+
+- `since`: when its current stage began.
+- `message`: what it waits for, or why it ended.
+- `force`: whether it may evict pods that have no controller.
+- `masters`: how many masters ran before the drain.
+- `ready`: how many healthy pods each affected workload had before the drain, by the workload's uid.
 
 A reboot passes through these stages, of which Draining, Rebooting and Returning are UNDER_WAY:
 
@@ -42,8 +46,8 @@ STAGE_SECONDS: Final = 30 * 60
 # their data. Once the stage Draining has lasted this long, the node is rebooted even without that copy. Those
 # pods then cannot start until the node is back.
 LAST_COPY_SECONDS: Final = 20 * 60
-# The shortest duration of the stage Returning. Until the agent's first reports after the boot are written,
-# pod statuses from before the boot may still show Ready.
+# The shortest duration of the stage Returning. Right after the boot, a pod's status may still show Ready from
+# before the reboot, because the agent has not updated it yet.
 SETTLE_SECONDS: Final = 3
 # The shortest time before another automatic reboot, so that a machine which always reports that it needs a
 # reboot is not rebooted in a loop.
@@ -102,7 +106,7 @@ def plan(cluster: RebootObserved) -> list[RebootStep]:
                 return [_begin(cluster, node, reboot)]
             steps.append(RebootStep(node, replace(reboot, message=why)))
     if cluster.allows_automatic_reboots and not halt_reason:
-        automatic_reboot = Reboot(f"auto-{cluster.now}", automatic=True)
+        automatic_reboot = Reboot(id=f"auto-{cluster.now}", automatic=True)
         for node, last in found:
             if _is_automatic_reboot_due(node, last, cluster.now) and not _obstacle(
                 cluster, node, automatic_reboot
@@ -125,8 +129,11 @@ def _controller_uid(pod: core.Pod) -> str:
 def _pods_to_drain(cluster: RebootObserved, node: core.Node) -> list[core.Pod]:
     """Returns the pods that a drain evicts: all but finished pods, DaemonSet pods and mirror pods."""
     pods = cluster.pods_on(name_of(node))
-    # Only mirror pods have a mirrored hash.
-    return [pod for pod in pods if not (is_finished(pod) or is_daemon(pod) or mirrored_hash(pod))]
+    return [pod for pod in pods if not (is_finished(pod) or is_daemon(pod) or _is_mirror_pod(pod))]
+
+
+def _is_mirror_pod(pod: core.Pod) -> bool:
+    return bool(mirrored_hash(pod))
 
 
 def _why_unavailable(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> str:
@@ -157,7 +164,7 @@ def _ready_daemons(cluster: RebootObserved, node: core.Node) -> set[str]:
 
 def _begin(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> RebootStep:
     """Starts the drain, and records the numbers of ready pods and masters that have to return afterwards."""
-    # The number of ready pods by the uid of their workload. Of a DaemonSet, only this node's pod counts.
+    # Of a DaemonSet, only this node's pod counts. `workload.ready` is a list of a workload's healthy pods.
     ready = dict.fromkeys(sorted(_ready_daemons(cluster, node)), 1)
     for pod in _pods_to_drain(cluster, node):
         if workload := cluster.workload(_controller_uid(pod)):
@@ -187,7 +194,7 @@ def _advance(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> Reboot
 
 
 def _degraded_workloads(cluster: RebootObserved, reboot: Reboot) -> list[Workload]:
-    """Returns the workloads that have fewer ready pods than before the drain."""
+    """Returns the workloads that have fewer healthy pods than before the drain, and fewer than they want."""
     workloads = ((cluster.workload(uid), before) for uid, before in reboot.ready.items())
     return [workload for workload, before in workloads if workload and workload.has_fewer_ready_pods(before)]
 
@@ -215,12 +222,12 @@ def _plan_draining(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> 
         return RebootStep(
             node, replace(reboot, message=wait_reasons[0] if wait_reasons else "its pods are stopping"), evict
         )
-    # The node's replicated volumes that still need their last copy, except those that cannot be copied now.
+    # The node's replicated volumes that still need their last copy. A volume is left out if waiting is
+    # useless, for example because its previous copy has failed.
     uncopied = awaited_copies(cluster.volumes(), name_of(node), cluster.pods_on(name_of(node)))
     if uncopied and cluster.now - reboot.since < LAST_COPY_SECONDS:
-        return RebootStep(
-            node, replace(reboot, message=f"claim {'/'.join(claim_of(uncopied[0]))} gets its last copy")
-        )
+        claim_name = "/".join(claim_of(uncopied[0]))  # Its PersistentVolumeClaim, as NAMESPACE/NAME.
+        return RebootStep(node, replace(reboot, message=f"claim {claim_name} gets its last copy"))
     return RebootStep(node, reboot.at(stages.REBOOTING, cluster.now))
 
 
@@ -232,7 +239,7 @@ def choose_evictions(
     At most one healthy pod of each workload is chosen, so that the workload's ready pods are counted again
     before its next eviction. The node autoscaler drains nodes with this function too.
     """
-    # By the uid of the workload for its healthy pods, and by the pod's own uid for any other pod.
+    # A workload's healthy pods share one key, the workload's uid. Any other pod has its own uid as the key.
     chosen: dict[str, core.Pod] = {}
     wait_reasons = []
     for pod in sorted(pods, key=lambda pod: (not is_healthy(pod), name_of(pod))):
@@ -263,8 +270,8 @@ def _plan_returning(cluster: RebootObserved, node: core.Node, reboot: Reboot) ->
         if workload.pending_message:
             wait_reasons.append(workload.pending_message)
         elif not node.spec.unschedulable:
-            # `unschedulable_message` is "" unless the workload has a pod that cannot be scheduled. That pod
-            # is not waited for if a user keeps the node cordoned, because it may need this very node.
+            # `unschedulable_message` is "" unless the workload has a pod that cannot be scheduled. Such a pod
+            # may fit only on this node, so it is not waited for if a user keeps the node cordoned.
             wait_reasons.append(workload.unschedulable_message)
     if any(map(cluster.is_daemon_set, reboot.ready.keys() - _ready_daemons(cluster, node))):
         wait_reasons.append("the pod of a DaemonSet is not ready yet")

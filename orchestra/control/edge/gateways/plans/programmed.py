@@ -2,12 +2,14 @@
 
 `gateways/status_writer.py` passes in the Gateway's plan (what should be served) and the observed state.
 
-Nodes run an HTTP proxy that serves Ingresses and Gateways, and a "front" is a port on which these proxies
-listen. A Gateway has up to two fronts for each listener port, in two dictionaries keyed by that port:
+In Orchestra, nodes run an HTTP proxy that serves Ingresses and Gateways. A "front" is a port on which these
+proxies listen. A listener's port, such as 80, has up to two fronts, in two dictionaries keyed by that port:
 
-- `plan.fronts`: a front for this Gateway alone, which clients reach through the Gateway's Service.
-- `plan.node_fronts`: the listener's port (such as 80) on the nodes' IP addresses, shared with Ingresses and
-  other Gateways. Gateways get these only if the cluster has no IP addresses for LoadBalancer Services.
+- `plan.fronts`: the Gateway's own front. Clients connect to port 80 of the Gateway's Service, which forwards
+  to a port of the proxies that is allocated to this Gateway alone.
+- `plan.node_fronts`: a "node front". Clients connect to port 80 of a node's IP address, which Ingresses and
+  other Gateways use too. Gateways get node fronts only if the cluster has no pool of addresses to assign to
+  LoadBalancer Services.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -29,7 +31,7 @@ _ADDRESSES_MAX: Final = 16
 class ObservedGateway(NamedTuple):
     """The observed state from which a Gateway's status is computed."""
 
-    # Which nodes serve each of its fronts, by the front's name.
+    # Which nodes serve each of its fronts (`nodes`), or why none does (`why_unserved`), by the front's name.
     front_statuses: Mapping[str, "FrontStatus"]
     # Its Service, or why it has none.
     service: core.Service | str
@@ -47,7 +49,7 @@ class ProgrammedStatus(NamedTuple):
     programmed: ConditionValue
     # The condition Programmed of each listener, by its name.
     listeners: dict[str, ConditionValue]
-    # Likewise the condition ResolvedRefs, which also changes when a certificate expires.
+    # The condition ResolvedRefs of each listener, by its name. It turns false when a certificate expires.
     resolved: dict[str, ConditionValue]
 
 
@@ -86,7 +88,7 @@ def programmed_status(plan: GatewayPlan, observed: ObservedGateway) -> Programme
     elif not addresses:
         programmed = ConditionValue(False, "AddressNotAssigned", _why_no_address(observed.service))
     else:
-        # `why_not_on_node_fronts` says why the nodes' own addresses do not serve all its ports, or is "".
+        # `why_not_on_node_fronts` says why a port of the Gateway has got no node front, or is "".
         notes += filter(None, (plan.why_not_on_node_fronts, _node_front_remark(plan, observed)))
         if isinstance(observed.service, str):
             notes.append(_why_no_address(observed.service))
@@ -113,9 +115,9 @@ def _why_certificate_invalid(listener: Listener, now: int) -> str:
     The proxy still serves such a certificate, as it does for an Ingress, because some clients accept it.
     """
     for each in listener.certificates:
-        # A certificate is named after the Secret that contains it.
         if why := each.why_invalid(now):
-            return f'The certificate of the Secret "{each.certificate.name}" {why}'
+            secret_name = each.certificate.name
+            return f'The certificate of the Secret "{secret_name}" {why}'
     return ""
 
 
@@ -123,7 +125,7 @@ def _listener_programmed(plan: GatewayPlan, listener: Listener, observed: Observ
     for condition in (listener.accepted, plan.accepted):
         if not condition.is_true:
             return ConditionValue(False, "Invalid", condition.message)
-    # `certificate_error` is a condition Programmed=False, set if an HTTPS listener has no usable certificate.
+    # If an HTTPS listener has no usable certificate, `certificate_error` is the condition to report for it.
     if listener.certificate_error:
         return listener.certificate_error
     if why := _why_certificate_invalid(listener, observed.now):
@@ -141,10 +143,11 @@ def _listener_programmed(plan: GatewayPlan, listener: Listener, observed: Observ
 
 
 def _node_addresses(plan: GatewayPlan, observed: ObservedGateway) -> list[str]:
-    """Returns the addresses of the nodes that serve every port of a Gateway at that same port number."""
+    """Returns the addresses of the nodes on which clients can reach all ports of a Gateway."""
     if plan.node_fronts.keys() != plan.fronts.keys():
         return []
-    # A node may have to listen on a substitute port, such as 8080 for 80. `node.port` is its actual port.
+    # A node that has to listen on another port, such as 8080 in place of 80, does not count. `node.port` is
+    # its actual port, and `public_addresses` are its ExternalIPs, or else its InternalIPs.
     first, *others = (
         [node.public_addresses for node in observed.front_statuses[front.name].nodes if node.port == port]
         for port, front in plan.node_fronts.items()
