@@ -20,8 +20,9 @@ from orchestra.base.system.local_sockets import peer_socket_owner
 from orchestra.cli.relay import CHUNK_BYTES, PROBE_TIMEOUT_SECONDS, MasterRelay
 
 HOST: Final = "127.0.0.1"
-# The browser is started with this path instead of the secret sign-in link, because on Linux every user can
-# read a process's arguments. The relay redirects it to the link only for the user who started the relay.
+# The command launches the browser with a URL that has this path. It does not pass the secret sign-in link,
+# because on Linux every user can read a process's arguments. The relay redirects a request for this path to
+# the link, but only if the request comes from the OS user who started the relay.
 OPEN_PATH: Final = "/open"
 # How long a new connection may send nothing. A browser opens connections before it needs them.
 _IDLE_TIMEOUT_SECONDS: Final = 60.0
@@ -67,7 +68,7 @@ class BrowserRelay(MasterRelay):
 
     async def _serve(self, client: socket.socket) -> None:
         loop = asyncio.get_running_loop()
-        # A broken connection is not logged here: the page reports it, and retries.
+        # A broken connection is not logged: the dashboard shows the error in the browser, and retries.
         with client, contextlib.suppress(OSError):
             client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             async with asyncio.timeout(_IDLE_TIMEOUT_SECONDS):
@@ -79,6 +80,7 @@ class BrowserRelay(MasterRelay):
 
     def _location_for(self, client: socket.socket) -> str:
         """Returns the sign-in link if it is unused and the client has our uid, else the dashboard's path."""
+        # Asks the operating system which local user owns the socket at the other end of the connection.
         owner = peer_socket_owner(client.getsockname(), client.getpeername()) if self._link else None
         if owner is None or owner.uid != os.getuid():
             return "/dashboard/"
@@ -89,12 +91,14 @@ class BrowserRelay(MasterRelay):
         """Copies bytes between the browser and a master. `first` was already received from the browser."""
         loop = asyncio.get_running_loop()
         try:
-            # This returns the address of a ready master, or "".
-            if not (master := await self._assign_master()):
+            master_address = await self._assign_master()
+            if not master_address:
                 raise ConnectionError("no master answers")
             async with asyncio.timeout(PROBE_TIMEOUT_SECONDS):
                 reader, writer = await asyncio.open_connection(
-                    *host_and_port(master), ssl=self._tls, server_hostname=self._tls and CLUSTER_TLS_NAME
+                    *host_and_port(master_address),
+                    ssl=self._tls,
+                    server_hostname=self._tls and CLUSTER_TLS_NAME,
                 )
         except OSError as error:
             why = f"The cluster cannot be reached: {str(error) or 'it does not answer'}.\n"

@@ -4,10 +4,12 @@ One master at a time is elected to lead, which means to run the controllers. If 
 the first to lead after its restart, the whole cluster was probably shut down on purpose. A node that has not
 reconnected then counts as shut down, and not as crashed.
 
-This matters for volumes that Orchestra periodically copies to another node. After a crash, such a volume
-fails over to its copy, and loses the latest writes. After a shutdown, it waits for its node instead.
+This matters for an Orchestra feature that Kubernetes lacks: a volume on a node's disk can be copied to
+another node periodically. If the volume's node has crashed, the copy replaces the volume, and the writes
+since the last copying are lost. If the node was shut down, the volume stays on it, and waits for it to
+return.
 
-`run.py` writes the marker, and the control plane calls `consume` whenever this master becomes the leader.
+`run.py` calls `record` at a graceful stop. `consume` is called whenever this master becomes the leader.
 """
 
 import contextlib
@@ -40,7 +42,7 @@ class PlannedStop:
             self._path.unlink()
 
     async def watch(self) -> None:
-        """Discards the marker once another master leads, because that master has been watching the nodes."""
+        """Forgets the graceful stop once another master leads, since the cluster is then running already."""
         while self._is_pending:
             leader = self._election.leader
             if leader is not None and leader.name != self._name:
@@ -49,7 +51,7 @@ class PlannedStop:
                 await self._election.changed()
 
     def consume(self) -> bool:
-        """Returns whether a term that begins now is the first after a graceful stop. True at most once."""
+        """Returns whether this master is the first to lead since its graceful stop. True at most once."""
         was_pending, self._is_pending = self._is_pending, False
         return was_pending
 

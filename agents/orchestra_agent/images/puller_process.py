@@ -1,9 +1,9 @@
 """The node agent's side of the puller, the child process that downloads and unpacks images.
 
 The puller runs only while there is work, so that its memory is returned to the operating system afterwards.
-`store.py` gives it jobs. The two processes exchange lines of JSON over the puller's standard input and
-output, and each line has the number of its job. `puller/jobs.py` is the other side, and describes the
-messages.
+The image store (`store.py`) gives it jobs. The two processes exchange lines of JSON over the puller's
+standard input and output, and each line has the number of its job. `puller/jobs.py` is the other side, and
+describes the messages.
 """
 
 import asyncio
@@ -54,8 +54,8 @@ class PullerJob:
 class PullerProcess:
     """Starts the puller for the first job, and stops it some seconds after the last job.
 
-    `root` is the image store's directory. `thresholds` returns the node's disk eviction thresholds as
-    [bytes, inodes]. The puller leaves more than that free, so that a pull never causes an eviction.
+    `root` is the image store's directory. `thresholds` returns [free bytes, free inodes] below which the node
+    evicts pods. The puller keeps the free disk space above these, so that a pull never causes an eviction.
     """
 
     def __init__(self, root: Path, thresholds: Callable[[], Sequence[int]]) -> None:
@@ -77,11 +77,11 @@ class PullerProcess:
 
     @contextlib.asynccontextmanager
     async def job(self, **request: object) -> AsyncIterator[PullerJob]:
-        """Sends a request to the puller, and yields its job. Leaving the block cancels the job.
+        """Sends a request to the puller, and yields its job. Leaving the block cancels an unfinished job.
 
         Raises: OSError.
         """
-        # This may raise. Inside the `try`, that would send `cancel` for a job that the puller never got.
+        # Called before the job exists, so that an exception here leaves no job to cancel.
         thresholds = self._thresholds()
         async with self._start_lock:
             process = self._process or await self._start()

@@ -17,7 +17,7 @@ _REASONS = {
     errno.EPERM: " is not permitted",
     errno.ENOEXEC: ": not a program this machine can run (wrong architecture, or no #! line)",
     errno.EACCES: " is not executable",
-    # The container runtime reports ELIBACC in place of ENOENT if the program's file exists.
+    # execve(2) fails with ENOENT for a missing interpreter too. Orchestra's runtime turns that into ELIBACC.
     _ELIBACC: (
         " exists, but its interpreter does not: check its #! line (Windows line ends?) and its architecture"
     ),
@@ -28,12 +28,12 @@ def explain_start_error(error: RuntimeFailure, command: Sequence[str], *, in_ima
     """Returns the message for a failed start.
 
     `command` is the program with its arguments. `error.stage` names the step of the start that has failed.
-    `in_image` tells whether the container's root file system is an image. Orchestra can also run a container
-    directly on the node's file system.
+    `in_image` tells whether the container has an image. Unlike Kubernetes, Orchestra allows a container
+    without one, which runs a program that is installed on the node.
     """
     if error.stage == "working directory" and error.errno == errno.ENOENT:
-        # This happens only on a node that runs containers as plain processes, without Linux namespaces. Other
-        # nodes create a missing working directory in the container's writable layer.
+        # A missing working directory is normally created in the container's writable layer. So this happens
+        # only on a node that cannot isolate containers, and runs their commands as ordinary processes.
         return f"{error.stage}: {error} (create it on the node, or use a volume)"
     if error.stage != "exec":
         return f"{error.stage}: {error}" if error.stage else str(error)

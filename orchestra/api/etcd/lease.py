@@ -1,12 +1,11 @@
 """etcd's Lease service. A lease has a TTL, and the keys attached to it are deleted when it expires.
 
-`CALLER` holds the current request's caller. `right_to` returns the RBAC permission (`Attributes`) that a verb
-on a key needs. `right_to_overwrite` is the same, but requires cluster-admin for keys under /registry/ (API
-objects) and /orchestra/ (internal data). Revoking a lease uses it, since that deletes keys without admission.
+`CALLER` holds the current request's caller. `right_to(verb, key)` returns the RBAC permission (`Attributes`)
+that the caller needs for that operation on that key.
 
-Each API server is a "member" of the Raft group that replicates the key-value store. `Backend` is the
-interface to the local member. Its `store` is the local replica, whose `machine` (the Raft state machine)
-holds the keys and leases.
+In Orchestra the API servers themselves implement etcd. Each is a member of the Raft group that replicates the
+key-value store. `Backend` is the interface to this server's member. Its `store` is the local replica, whose
+`machine` (the Raft state machine) holds the keys and leases.
 """
 
 from collections.abc import Callable
@@ -56,6 +55,8 @@ class LeaseService:
         return pb.LeaseGrantResponse(header=self._headers.at_current_revision(), ID=lease, TTL=ttl_seconds)
 
     async def revoke(self, request: pb.LeaseRevokeRequest) -> pb.LeaseRevokeResponse:
+        # Revoking deletes the lease's keys, and bypasses admission control. So unlike `right_to`,
+        # `right_to_overwrite` requires cluster-admin for the keys of Kubernetes objects and of internal data.
         await self._authorize_keys(request.ID, partial(right_to_overwrite, "delete"))
         await self._store.lease_revoke(request.ID)
         return pb.LeaseRevokeResponse(header=self._headers.at_current_revision())
@@ -77,7 +78,9 @@ class LeaseService:
             request = await context.read()
             if request is EOF:
                 return
-            # As in etcd, the header is built first, so that its revision is not newer than the renewal.
+            # `encoded` returns a serialized response with only a header; the other fields are appended below.
+            # As in etcd, the revision is read before the renewal, so a renewed lease existed at that
+            # revision.
             header = self._headers.encoded(self._store.revision)
             lease = request.ID
             try:

@@ -2,7 +2,7 @@
 
 For each module Python asks several finders, checks the folder for changes, tries several suffixes, and works
 out the path of the cached bytecode twice. A master (the control plane process) imports about 800 of our
-modules, and this shortcut saves a tenth of that time.
+modules, and this shortcut saves a tenth of the time that those imports take.
 
 It only handles the usual case: a plain `.py` file whose cached bytecode is up to date. Everything else, such
 as an edited file, is left to Python, which also writes the cache.
@@ -22,6 +22,8 @@ _PACKAGES = ("orchestra.", "orchestra_agent.")
 # A .pyc file begins with the magic number, flags, and the source's modification time and size.
 # Source: PEP 552.
 _HEADER = struct.Struct("<4sIII")
+# The flags of a .pyc file that is validated by the source's modification time, and not by a hash.
+_TIMESTAMP_BASED = 0
 _UINT32 = 0xFFFFFFFF
 # Without O_BINARY, Windows would translate line endings.
 _READ_FLAGS = os.O_RDONLY | getattr(os, "O_BINARY", 0)
@@ -81,7 +83,9 @@ def _spec_of(name: str, folder: str, stem: str) -> ModuleSpec | None:
         return None
     loader = _CachedLoader(name, source)
     loader.cached = f"{folder}{os.sep}__pycache__{os.sep}{stem}.{sys.implementation.cache_tag}.pyc"
-    loader.header = _HEADER.pack(MAGIC_NUMBER, 0, int(status.st_mtime) & _UINT32, status.st_size & _UINT32)
+    loader.header = _HEADER.pack(
+        MAGIC_NUMBER, _TIMESTAMP_BASED, int(status.st_mtime) & _UINT32, status.st_size & _UINT32
+    )
     spec = ModuleSpec(name, loader, origin=source)
     spec.has_location = True
     spec.cached = loader.cached
@@ -89,9 +93,7 @@ def _spec_of(name: str, folder: str, stem: str) -> ModuleSpec | None:
 
 
 def use_fast_imports() -> None:
-    """Installs the shortcut. Only a program's entry point may call this."""
+    """Installs the shortcut. It affects the whole process, so only a program's entry point may call this."""
     # With -O or PYTHONPYCACHEPREFIX, the .pyc files have other paths.
     if not sys.flags.optimize and sys.pycache_prefix is None:
-        # This finder then runs before the one in `orchestra.moved`, which lets renamed modules be imported by
-        # their old names. That is harmless, because Orchestra's own programs use only the new names.
         sys.meta_path.insert(0, _OwnModuleFinder())

@@ -31,7 +31,11 @@ FLAGS = (
         "With --initial-cluster: a secret that all of its masters share. With --join HOST:PORT: a "
         "join string.",
     ),
-    Flag("key-file", f"The file for this master's keys (default: {key_file.NAME} in the data directory)."),
+    Flag(
+        "key-file",
+        "The file with this master's private key and the cluster's signing and encryption keys "
+        f"(default: {key_file.NAME} in the data directory).",
+    ),
     Flag(
         "tls-san", "Additional DNS names and IP addresses for the master's serving certificate.", type="list"
     ),
@@ -43,13 +47,13 @@ FLAGS = (
     ),
     Flag(
         "caller-requests",
-        "The maximum requests per second of each caller; 0 for no limit.",
+        "The maximum requests per second of each user; 0 for no limit.",
         type="int",
         default=_DEFAULT_LIMITS.requests_per_second,
     ),
     Flag(
         "caller-streams",
-        "The maximum number of open watches and streams of each caller; 0 for no limit.",
+        "The maximum number of open watches and streams of each user; 0 for no limit.",
         type="int",
         default=_DEFAULT_LIMITS.streams,
     ),
@@ -81,6 +85,7 @@ FLAGS = (
 def check_join(words: list[str]) -> None:
     """Raises UsageError for a damaged join string, so that it is not mistaken for a master's address."""
     text = ",".join(words)
+    # In a join string, "@" precedes the masters' addresses. A plain address has no "@".
     if is_join_string(text) or "@" in text:
         parse_join_string(text)
 
@@ -93,9 +98,9 @@ def apply_join_string(options: Any, given_flags: set[str]) -> JoinString | None:
     from_join_flag = ",".join(options.join)
     # JOIN_VARIABLE is the environment variable ORCHESTRA_JOIN, which keeps the token out of the process list.
     from_variable = "" if options.initial_cluster else os.environ.get(JOIN_VARIABLE, "")
-    # Take the first value that looks like a join string: --join may hold addresses instead, and --token a
-    # secret. If none does, parse the variable anyway, because ignoring a typo in it would start a new
-    # cluster.
+    # --join may hold plain addresses, and --token a shared secret, so they count only if they look like a
+    # join string. ORCHESTRA_JOIN is the fallback even if it does not look like one. A typo in it then causes
+    # a parse error, whereas ignoring the value would make this master start a new cluster.
     text = next(filter(is_join_string, (from_join_flag, options.token, from_variable)), from_variable)
     if not text:
         return None
@@ -143,8 +148,8 @@ def with_security(settings: MasterSettings, options: Any, join: JoinString | Non
         raise UsageError(
             f"--token needs at least {_SECRET_CHARS_MIN} characters: make one with `openssl rand -hex 16`"
         )
-    # Not imported at the top, because it imports `cryptography.x509`. That would happen before `master.py`
-    # calls `import_x509`, which loads the same package in a faster way.
+    # Imported late, because it imports `cryptography.x509`. `master.py` has to import that package first, in
+    # a way that skips compiling its slow regular expressions.
     from orchestra.security.pki.certificates import alternative_name
 
     for name in options.tls_san:
@@ -166,7 +171,8 @@ def with_security(settings: MasterSettings, options: Any, join: JoinString | Non
     def file_path(flag_value: str, default_name: str) -> Path | None:
         if flag_value:
             return Path(flag_value)
-        # With an external etcd the default is None: no audit log is written, and the keys are kept in etcd.
+        # None means no file. By default, a master with an external etcd writes no audit log, and keeps its
+        # keys in etcd.
         return None if settings.etcd else settings.data_dir / default_name
 
     return replace(

@@ -1,8 +1,9 @@
 """Connects the user's terminal to a process in a container, for `exec`, `attach`, `run` and `debug`.
 
 An `Exchange` is the API client's bidirectional stream with that process: it takes input and window sizes, and
-yields output. Its method `end` closes the process's standard input. A piece of output has `data`, from
-standard output or from the terminal, and `stderr`.
+yields output messages. Its method `end` closes the process's standard input. A message's `data` has bytes
+from the process's standard output (or its TTY, if it has one), and its `stderr` has bytes from standard
+error.
 """
 
 import asyncio
@@ -42,8 +43,8 @@ async def read_input(fd: int) -> AsyncIterator[bytes]:
 async def _read(fd: int) -> bytes:
     """Waits for input and reads it. It uses a thread if the event loop cannot wait for the file descriptor.
 
-    epoll rejects regular files. kqueue misses their end, and rejects /dev/tty. Windows cannot wait for
-    standard input at all.
+    epoll (Linux) rejects regular files with PermissionError. kqueue (macOS) does not report the end of a
+    regular file, and rejects /dev/tty. Windows cannot wait for standard input at all.
     """
     if IS_LINUX:
         with suppress(PermissionError, NotImplementedError):
@@ -102,7 +103,7 @@ def _raw_mode(fd: int) -> Iterator[None]:
 def terminal_size(fd: int) -> tuple[int, int]:
     """The terminal's (rows, columns); zeros if the descriptor is not a terminal."""
     try:
-        # On Windows only the console's output has a size.
+        # On Windows the console's size has to be read from standard output (descriptor 1).
         size = os.get_terminal_size(1 if IS_WINDOWS and is_terminal(fd) else fd)
     except OSError:
         return 0, 0
@@ -137,11 +138,11 @@ async def copy_streams(
     if is_terminal(fd):
         tasks.append(asyncio.ensure_future(send_window_sizes()))
     try:
-        async for piece in exchange:
-            if piece.data:
-                write(piece.data)
-            if piece.stderr:
-                write_error(piece.stderr)
+        async for message in exchange:
+            if message.data:
+                write(message.data)
+            if message.stderr:
+                write_error(message.stderr)
     finally:
         for task in tasks:
             task.cancel()
@@ -155,6 +156,7 @@ async def run_exchange(session: Session, exchange: Exchange, fd: int, *, tty: bo
     """
     async with exchange:
         with raw_terminal(fd) if tty and is_terminal(fd) else nullcontext():
-            # A `ByteWriter` writes to the binary buffer of a text stream, here the command's own output.
+            # `out` and `err` are the CLI's stdout and stderr. `ByteWriter` writes bytes to such a text
+            # stream.
             await copy_streams(exchange, fd, ByteWriter(session.out).write, ByteWriter(session.err).write)
     return exchange.exit_code

@@ -1,10 +1,13 @@
-"""The handlers of the masters' image registry, which implement the OCI distribution specification 1.1.
+"""The HTTP handlers of Orchestra's built-in image registry (OCI distribution specification 1.1).
 
-`server.py` creates a `RegistryRequest` for each HTTP request, has access control check its `rights`, and then
-calls `answer`. Beyond the specification, the path /v2/_pieces/ lets masters copy blobs and manifests
-("pieces") to each other. Contents are files on each master's disk, and metadata are records in the cluster's
-key-value store. A "draft" is the temporary file of an upload, and `disk.commit` verifies its digest and
-stores it durably. `disk.run` calls a blocking function in a thread.
+Every master (control plane server) serves the registry. `server.py` creates a `RegistryRequest` for each HTTP
+request, checks that the caller has the request's `rights`, and then calls `answer`.
+
+A "piece" is the file of one blob or manifest on a master's disk. `service.pieces` reads these files, and
+copies them between masters through the path /v2/_pieces/, which is not in the specification. Their metadata
+are records in the cluster's key-value store. A "draft" is the temporary file of an upload: `disk.draft`
+creates one, and `disk.commit` verifies its digest and stores it durably. `disk.run` calls a blocking function
+in a thread. `uploads.use` locks an upload session and yields its draft, and `uploads.end` closes the session.
 
 An `ImageRecord` describes one tag, manifest or blob: its kind, repository, name (a tag or a digest), digest,
 size and time of push. `key_of` returns a record's key or, with fewer arguments, a prefix of keys. The context
@@ -117,14 +120,15 @@ class RegistryRequest:
         if is_repository(source) and is_digest(digest) and await CALLER.get().may(image_right("get", source)):
             found = await self._records.find(key_of(BLOBS, source, digest))
             if found is not None and await self._is_available(found):
-                # The new record is written only if the record in the source repository still exists.
+                # `add` fails if the source's record has been deleted meanwhile. It takes such a precondition
+                # as the record's key, with a Descriptor of the expected blob.
                 source_blob = Descriptor(media_type="", digest=digest, size=found.size)
-                must_exist = [(found.key, source_blob)]
-                await self._records.add(found._replace(repository=self._repository), must_exist)
+                required_records = [(found.key, source_blob)]
+                await self._records.add(found._replace(repository=self._repository), required_records)
                 return self._created("blobs", digest)
         self._item = await self._uploads.begin(self._repository)
         if "digest" not in query:
-            return self._progress(202, 0)
+            return self._progress(202, size=0)
         try:
             return await self._finish_upload()
         finally:
@@ -152,7 +156,9 @@ class RegistryRequest:
                 await self._disk.run(self._disk.commit, draft, digest)
             finally:
                 await self._uploads.end(self._item)
-        record = ImageRecord(BLOBS, self._repository, digest, digest, draft.size, int(time.time()))
+        record = ImageRecord(
+            BLOBS, self._repository, name=digest, digest=digest, size=draft.size, pushed=int(time.time())
+        )
         # The file is copied to a majority of the masters before its record is written.
         await self._pieces.replicate(record)
         await self._records.add(record)
@@ -219,17 +225,18 @@ class RegistryRequest:
         record = ImageRecord(
             MANIFESTS,
             self._repository,
-            digest,
-            digest,
-            len(data),
-            int(time.time()),
-            parsed.media_type,
-            subject,
+            name=digest,
+            digest=digest,
+            size=len(data),
+            pushed=int(time.time()),
+            media_type=parsed.media_type,
+            subject=subject,
         )
         await disk.run(disk.write, data, digest)
         await self._pieces.replicate(record)
-        # The record is written only if the blobs or manifests that this manifest refers to exist.
-        await self._records.add(record, parts_of(self._repository, parsed), tag)
+        # The records of the blobs or manifests that this manifest refers to. `add` fails if one is missing.
+        required_records = parts_of(self._repository, parsed)
+        await self._records.add(record, required_records, tag)
         return self._created("manifests", digest, *([("oci-subject", subject)] if subject else []))
 
     async def _delete_manifest(self) -> HttpResponse:
@@ -282,7 +289,11 @@ class RegistryRequest:
             kind = parsed.artifact_type or (parsed.config.media_type if isinstance(parsed, Manifest) else "")
             if wanted in ("", kind):
                 found = Descriptor(
-                    record.media_type, record.digest, record.size, None, parsed.annotations, kind
+                    record.media_type,
+                    record.digest,
+                    record.size,
+                    annotations=parsed.annotations,
+                    artifact_type=kind,
                 )
                 listed.append(found.document())
                 size += record.size
@@ -290,12 +301,13 @@ class RegistryRequest:
         return json_reply(index, *headers, media_type=OCI_INDEX)
 
     async def _get_piece(self) -> HttpResponse | None:
-        """Sends a file to another master. Without a digest, it responds with this master's name."""
+        """Sends a file to another master. For a path without a digest, it sends only this master's name."""
+        own_name = self._pieces.master
         if not self._item:
-            return HttpResponse(200, [(MASTER_NAME_HEADER.lower(), self._pieces.master)])
+            return HttpResponse(200, [(MASTER_NAME_HEADER.lower(), own_name)])
         if (size := await self._disk.run(self._disk.size, self._item)) is None:
-            raise RegistryApiError(404, "BLOB_UNKNOWN", f"master {self._pieces.master} lacks it")
-        return await bodies.send(self._request, self._disk, self._item, size, [])
+            raise RegistryApiError(404, "BLOB_UNKNOWN", f"master {own_name} lacks it")
+        return await bodies.send(self._request, self._disk, self._item, size, headers=[])
 
     async def _put_piece(self) -> HttpResponse:
         disk = self._disk

@@ -1,7 +1,10 @@
 """Field documentation for dynamic resource allocation: ResourceClaims, ResourceSlices and DeviceTaintRules.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself.
+`orchestra explain` and the OpenAPI documents show these texts. The keys are the name of a Kubernetes API
+type, and then a field name. The field name "" describes the type itself.
+
+The fields `skipNodeOperations` and `partitionTypeAttribute` are part of Kubernetes' API, but have no effect
+in Orchestra.
 """
 
 from collections.abc import Mapping

@@ -47,8 +47,8 @@ class ManagedEntry(NamedTuple):
     fields: FieldSet
     # When the owner last changed the object, in seconds since the epoch, or 0 if that is unknown.
     seconds: int = 0
-    # The entry in the compressed form in which it is stored (see `packing.py`), if that is known. It saves
-    # compressing an unchanged entry again.
+    # A cache: this entry's compressed bytes, as they were read from the stored object (see `packing.py`). It
+    # is b"" for a new or changed entry, which has yet to be compressed.
     piece: bytes = b""
 
     def with_fields(self, fields: FieldSet) -> "ManagedEntry":
@@ -78,7 +78,7 @@ def from_messages(messages: Iterable[meta.ManagedFieldsEntry]) -> Entries:
 
 
 def to_message(owner: Owner, entry: ManagedEntry) -> meta.ManagedFieldsEntry:
-    """Converts an entry to Kubernetes' message, leaving out its time."""
+    """Converts an entry to a ManagedFieldsEntry. `time` stays unset, because it is stored separately."""
     return meta.ManagedFieldsEntry(
         manager=owner.manager or None,
         operation=owner.operation,
@@ -104,8 +104,8 @@ def release_changed_fields(
 ) -> tuple[Entries, dict[Owner, FieldSet]]:
     """Removes from the entries all fields that a write changes or removes.
 
-    `changes_in` returns the write's changes in a given API version, or None if that version is no longer
-    served. Entries of such a version are dropped.
+    `changes_in(api_version)` returns the fields that the write changes, with their paths in that API version.
+    It returns None if the version is no longer served, and the entries of that version are then dropped.
 
     Returns the remaining entries, and the conflicts: for each owner, its fields that the write changes.
     """
@@ -129,7 +129,7 @@ def release_changed_fields(
 def cap_update_entries(entries: Entries) -> Entries:
     """Merges the oldest Update entries until no more than UPDATES_MAX are left.
 
-    Only entries of the same API version are merged, so more can remain if there are more versions than that.
+    Only entries of the same API version are merged, so at least one entry remains for each version.
     """
     if len(entries) <= UPDATES_MAX:
         return entries
@@ -143,11 +143,11 @@ def cap_update_entries(entries: Entries) -> Entries:
         first = oldest.setdefault(owner.api_version, owner)
         if first is owner:
             continue
-        bucket = Owner(ANCIENT, UPDATE, owner.api_version, "")
+        ancient = Owner(ANCIENT, UPDATE, owner.api_version, "")
         entry = result.pop(owner)
-        joined = result.pop(bucket if bucket in result else first)
-        result[bucket] = ManagedEntry(
-            owner.api_version, field_sets.union(joined.fields, entry.fields), entry.seconds
+        older = result.pop(ancient if ancient in result else first)
+        result[ancient] = ManagedEntry(
+            owner.api_version, field_sets.union(older.fields, entry.fields), entry.seconds
         )
         excess -= 1
     return result

@@ -1,4 +1,4 @@
-"""Limits the CPU time of validating a custom object, or of checking the schemas of its definition.
+"""Limits the CPU time of validating a custom resource, or of checking a CustomResourceDefinition's schemas.
 
 Time is counted in "steps" of about a microsecond. CEL rules have a separate budget, in Kubernetes' cost
 units.
@@ -30,7 +30,8 @@ class ValidationBudget:
         # This context variable is true during the first attempt, on the event loop.
         self._is_inline = IS_INLINE.get()
         self._steps_left = _INLINE_STEPS_MAX if self._is_inline else steps
-        # QUICK_COST takes about ten milliseconds. REQUEST_COST_MAX is the full budget of one API request.
+        # Both are in CEL cost units. QUICK_COST allows about ten milliseconds of evaluation, and
+        # REQUEST_COST_MAX is the full budget of one API request.
         self.cel_budget = cel.CostBudget(cel.QUICK_COST if self._is_inline else cel.REQUEST_COST_MAX)
 
     def spend(self, steps: int) -> None:

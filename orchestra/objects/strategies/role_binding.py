@@ -21,8 +21,9 @@ if TYPE_CHECKING:
     from orchestra.objects.kinds.families import RoleBindingLike
 
 _SUBJECT_KINDS = ("User", "Group", "ServiceAccount")
+_RBAC_API_GROUP = ROLE.group
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The texts for `explain` and OpenAPI, by type name and then field name. The key "" describes the type itself.
 DOCS = {
     "RoleBinding": {
         "": "Gives a Role or a ClusterRole to its subjects, in its own namespace.",
@@ -56,23 +57,24 @@ class RoleBindingStrategy(Strategy["RoleBindingLike"]):
     docs = DOCS
 
     def set_defaults(self, obj: "RoleBindingLike") -> None:
-        set_if_empty(obj.roleRef, "apiGroup", ROLE.group)
+        set_if_empty(obj.roleRef, "apiGroup", _RBAC_API_GROUP)
         for subject in obj.subjects:
             if subject.kind in ("User", "Group"):
-                set_if_empty(subject, "apiGroup", ROLE.group)
+                set_if_empty(subject, "apiGroup", _RBAC_API_GROUP)
 
     def validate(self, errors: FieldErrors, obj: "RoleBindingLike") -> None:
         is_namespaced = isinstance(obj, rbac.RoleBinding)
         roles = ("Role", "ClusterRole") if is_namespaced else ("ClusterRole",)
-        errors.one_of("roleRef.apiGroup", obj.roleRef.apiGroup, (ROLE.group,))
+        errors.one_of("roleRef.apiGroup", obj.roleRef.apiGroup, (_RBAC_API_GROUP,))
         if obj.roleRef.kind not in roles:
             errors.not_supported("roleRef.kind", obj.roleRef.kind, roles)
+        # Reports an empty name as missing, and checks the syntax of any other.
         errors.check_required("roleRef.name", obj.roleRef.name, names.path_segment)
         for index, subject in enumerate(obj.subjects):
             path = f"subjects[{index}]"
             is_account = subject.kind == "ServiceAccount"
             if subject.kind in _SUBJECT_KINDS:
-                errors.one_of(f"{path}.apiGroup", subject.apiGroup, ("" if is_account else ROLE.group,))
+                errors.one_of(f"{path}.apiGroup", subject.apiGroup, ("" if is_account else _RBAC_API_GROUP,))
             else:
                 errors.not_supported(f"{path}.kind", subject.kind, _SUBJECT_KINDS)
             if not subject.name:

@@ -1,7 +1,9 @@
 """Raft's membership changes on the leader, by joint consensus (Raft paper §6, Ongaro's thesis §4.3).
 
 A change of the voters takes two log entries: first the joint configuration C_old,new, then C_new once that
-is committed. A change of only the learners or of the context (the members' names and addresses) takes one.
+is committed. One entry is enough to change only the learners, or the `context`, which is opaque bytes that
+hold the members' names and addresses.
+
 `RaftCore`, the public interface of this package, calls `start_change`. `replication.py` calls
 `leave_joint_if_committed`, and `output.py` calls `prune_removed_followers` and `step_down_if_removed`.
 
@@ -14,7 +16,7 @@ entry, which is committed if `log.commit` has reached it. Its `all_voters` are t
 
 `progress` is what the leader knows of one follower:
 - `match` is the index up to which its log is known to match the leader's.
-- `commit_sent` is the commit index that it can learn from the last message sent to it.
+- `commit_sent` is the highest index that the leader's last append message told it is committed.
 - `is_active` says that it has responded recently.
 - The state REPLICATE means that it keeps up, so that the leader sends entries without awaiting responses.
 """
@@ -45,15 +47,16 @@ def start_change(state: RaftState, voters: frozenset[int], learners: frozenset[i
     if current.is_joint or state.log.configuration_index > state.log.commit:
         raise ChangePending("another membership change is in progress: try again in a moment")
     if not state.has_committed_own_term:
-        # Otherwise the majorities of this change and of an earlier leader's uncommitted change might not
-        # overlap. This is the known bug in the algorithm of thesis §4.1.
+        # Until the leader has committed an entry of its own term, an earlier leader's uncommitted change
+        # could still take effect, and the majorities of the two changes might not overlap. The algorithm in
+        # thesis §4.1 lacks this check, which is a known bug.
         raise ChangePending("the leader has just been elected: try again in a moment")
     for node in sorted((voters - current.voters) & current.learners):
         progress = state.followers[node]
         lag = state.log.last_index - progress.match
         if progress.state is not ProgressState.REPLICATE or not progress.is_active or lag > CAUGHT_UP_ENTRIES:
             raise NotCaughtUp(f"{node:016x} cannot become a voter yet: it lacks {lag} entries")
-    # The voters of C_old. Without them, the configuration is not joint.
+    # `outgoing` is C_old. It is empty if the voters stay the same, since that needs no joint configuration.
     outgoing = current.voters if voters != current.voters else frozenset()
     return _append_configuration(state, Configuration(voters, outgoing, learners, context))
 
@@ -66,9 +69,8 @@ def _append_configuration(state: RaftState, configuration: Configuration) -> int
         state.removed_followers[node] = state.now_tick
     for node in sorted(configuration.all_members & state.removed_followers.keys()):
         del state.removed_followers[node]
-    # Keeps a `progress` for each other member, and for the removed ones. Replication to a new member starts
-    # with the entry at `index`.
-    update_followers(state, index)
+    # Gives each new member an entry in `state.followers`, and drops no member of `state.removed_followers`.
+    update_followers(state, next_index=index)
     return index
 
 
@@ -79,9 +81,10 @@ def leave_joint_if_committed(state: RaftState) -> None:
         return
     current = log.configuration
     if current.is_joint:
-        _append_configuration(
-            state, Configuration(current.voters, frozenset(), current.learners, current.context)
+        final = Configuration(
+            current.voters, outgoing=frozenset(), learners=current.learners, context=current.context
         )
+        _append_configuration(state, final)
 
 
 def step_down_if_removed(state: RaftState) -> None:
@@ -104,7 +107,7 @@ def step_down_if_removed(state: RaftState) -> None:
 
 
 def prune_removed_followers(state: RaftState) -> None:
-    """Stops replicating to removed members once they have been sent their committed removal, or time out."""
+    """Stops replicating to a removed member once it was told that its removal is committed, or times out."""
     log = state.log
     expired_tick = state.now_tick - _REMOVED_FOLLOWER_TIMEOUTS * state.settings.election_ticks
     for node, removed_tick in list(state.removed_followers.items()):

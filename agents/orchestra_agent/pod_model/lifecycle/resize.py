@@ -9,7 +9,7 @@ A container has three sets of resources, which differ only while a resize is pen
 - applied: the resources that are in force in its cgroup.
 
 A `PodState` is the node's record of one pod. It has a `ContainerState` for each container, which holds the
-allocated and applied resources, and whose `plan` has the container's name and settings from the manifest.
+allocated and applied resources. `ContainerState.plan.name` is the container's name.
 
 Source: Kubernetes' KEP 1287 and pkg/kubelet/allocation.
 """
@@ -105,8 +105,9 @@ def is_resize_requested(state: PodState, pod: core.Pod) -> bool:
 
 def is_in_progress(state: PodState) -> bool:
     """Whether allocated resources have yet to be applied to the cgroup of a container or of the pod."""
-    # During a resize, `pod_limits` has the limits in force in the pod's own cgroup. Otherwise it is None.
-    return state.pod_limits is not None or any(
+    # `pod_limits` records the limits of the pod's cgroup, but only during a resize.
+    is_pod_cgroup_resizing = state.pod_limits is not None
+    return is_pod_cgroup_resizing or any(
         container_state.applied != container_state.allocated for container_state in state.containers
     )
 
@@ -132,7 +133,7 @@ def with_amounts(pod: core.Pod, state: PodState, *, applied: bool = False) -> co
 
 def check_resize(desired: core.Pod, allocated: core.Pod, node: NodeResources) -> ResizeRefusal | None:
     """Returns why a resize is not possible now, or None. Lowering a request is never refused."""
-    # Each is the effective requests of the whole pod by resource name, in the units of `NodeResources`.
+    # `pod_amounts` returns the whole pod's requests by resource name, in millicores or bytes.
     before = pod_amounts(allocated.spec)
     after = pod_amounts(desired.spec)
     for name in _RESIZABLE:
@@ -180,18 +181,18 @@ def looser_limits(before: ResourceLimits, after: ResourceLimits) -> ResourceLimi
         return max(left, right) if left and right else 0
 
     return ResourceLimits(
-        max(before.cpu_request, after.cpu_request),
-        larger(before.cpu_limit, after.cpu_limit),
-        larger(before.memory, after.memory),
-        larger(before.pids, after.pids),
+        cpu_request=max(before.cpu_request, after.cpu_request),
+        cpu_limit=larger(before.cpu_limit, after.cpu_limit),
+        memory=larger(before.memory, after.memory),
+        pids=larger(before.pids, after.pids),
     )
 
 
 def containers_to_resize(state: PodState, pod: core.Pod) -> tuple[list[ContainerState], list[ContainerState]]:
     """Returns the running containers that can be resized in place, and those that need a restart for it.
 
-    The first list begins with the containers whose memory limit decreases. They make room for the others, and
-    only their change can be refused by the kernel.
+    The first list begins with the containers whose memory limit decreases. That makes room for the others.
+    It is also the only step that the kernel can refuse, if a container uses more than its new limit.
     """
     in_place = []
     restarting = []
@@ -216,14 +217,16 @@ def containers_to_resize(state: PodState, pod: core.Pod) -> tuple[list[Container
 
 def _memory_limit(entries: Amounts | None) -> float:
     """Returns the memory limit in bytes, or infinity if there is none."""
-    return amounts_of(from_amounts(entries or ()).limits).get("memory") or float("inf")
+    limits_as_integers = amounts_of(from_amounts(entries or ()).limits)
+    return limits_as_integers.get("memory") or float("inf")
 
 
 def memory_in_use_message(subject: str, limit: int, used: int) -> str:
     """Returns the kubelet's message for a memory limit that is below the current usage.
 
-    `subject` is `pod` or `container "NAME"`. `used` is the working set in bytes. The kernel can refuse even a
-    limit above `used`, because of the page cache. The message then does not show `used`.
+    `subject` is `pod` or `container "NAME"`. `used` is the working set in bytes, which omits inactive page
+    cache. The kernel counts that cache, and so may refuse a limit above `used`. In that case the message
+    omits `used`, which would seem to contradict it.
     """
     message = f"attempting to set {subject} memory limit ({limit}) below current usage"
     return f"cannot decrease memory limits: {message}" + (f" ({used})" if used >= limit else "")

@@ -13,11 +13,14 @@ Its `sandbox_error` is why the sandbox cannot be created yet, or "".
 containers, STARTING pulls the image and creates the process, BACKOFF waits for another start, and DONE is not
 restarted. A container `is_active` while it is starting, running or stopping.
 
-A container's `plan` holds the settings from its manifest. A run is one start of a container, and `run` is the
-number of the newest, or 0 before the first. `termination` is the most recent exit, which moves to
-`last_termination` when the next run has started. `start_blocked` means that the last start failed before
-anything ran, for lack of an image or configuration. `reason` then names that failure, for the status.
-`message` says why the container is waiting.
+A run is one start of a container. These attributes of a `ContainerState` are used here:
+- `plan` holds the settings from the container's manifest.
+- `run` is the number of the newest run, or 0 before the first.
+- `termination` describes the most recent exit. When the next run has started, that value becomes
+  `last_termination`, and `termination` is None again.
+- `start_blocked` means that the last start failed for lack of an image or configuration. `reason` is then the
+  waiting reason to report, such as ErrImagePull.
+- `message` says why the container is waiting.
 """
 
 from collections.abc import Mapping, Sequence
@@ -67,7 +70,7 @@ def phase_of(state: PodState) -> str:
 def is_preparing(state: PodState) -> bool:
     """Whether the pod is still Pending, and so far no step has failed and no container has exited.
 
-    `pods/reporting.py` waits a moment before it reports such a status.
+    `pods/reporting.py` delays the report of such a status briefly, since a newer one is likely to follow.
     """
     return (
         phase_of(state) == "Pending"
@@ -148,7 +151,7 @@ def _container_status(
         ready=ready,
         restartCount=container.restart_count,
         image=container.image or spec.image,
-        # `image_ids` has the container's own image under "", and image volumes under their names.
+        # `image_ids` has pairs of (name of an image volume, image ID). The name "" is the container's image.
         imageID=dict(container.image_ids).get("", ""),
         # Whether the postStart hook has finished and the startup probe has passed, if there are any.
         started=container.startup_passed,
@@ -175,8 +178,7 @@ def _container_status(
         # If the field is missing, Go clients assume that the node cannot resize pods, or dereference nil.
         status.resources.SetInParent()
     if container.user:
-        # The tuple is (user ID, group ID, further group IDs...). The supplemental groups include the first
-        # group ID as well.
+        # The tuple is (uid, primary gid, other gids...). `supplementalGroups` includes the primary gid.
         user = status.user.linux
         user.uid, user.gid = container.user[:2]
         user.supplementalGroups.extend(container.user[1:])
@@ -187,8 +189,9 @@ def _container_status(
             mount_status.readOnly = True
             mount_status.recursiveReadOnly = "Enabled" if is_recursive else "Disabled"
     for port in facts.ports.get(name, ()):
-        # This field is Orchestra's extension of ContainerStatus. For a pod that shares the node's network,
-        # the node may choose other ports than the manifest names. `port.host` is the IP address to listen on.
+        # `status.ports` is Orchestra's extension of ContainerStatus. Orchestra can run pods on the node's
+        # network, and may then assign a container another port than its manifest declares. This field shows
+        # the assigned port. `port.host` is the IP address to listen on.
         entry = status.ports.add(
             containerPort=port.container_port,
             hostPort=port.host_port,
@@ -321,9 +324,9 @@ def _add_conditions(
         elif unmet_gates:
             add_condition("Ready", False, "ReadinessGatesNotReady", ", ".join(unmet_gates))
         elif stopping and not pod.metadata.HasField("deletionTimestamp"):
-            # The pod is stopping without having been deleted, so only this removes it from its Services. A
-            # deleted pod stays ready, as with the kubelet: its endpoints are marked as terminating, and get
-            # traffic only if no other endpoints are left.
+            # The pod is stopping but has not been deleted, so its Services would keep sending it traffic if
+            # it stayed ready. A deleted pod does stay ready, as with the kubelet: its endpoints are marked as
+            # terminating, and get traffic only if no other endpoints are left.
             add_condition("Ready", False, "PodTerminating", "the pod is being stopped")
         else:
             add_condition("Ready", True)
@@ -332,16 +335,17 @@ def _add_conditions(
         add_condition("DisruptionTarget", True, "TerminationByKubelet")
         status.conditions[-1].message = state.failure[1]
     # PENDING and IN_PROGRESS are the condition types PodResizePending and PodResizeInProgress.
-    # `resize_condition` is set while the node has no room for a resize. Its type is PENDING, except in state
-    # that release 0.5.0 has saved. `resize_generation` is the generation of the pod that requested the
-    # resize, and `resize_error` is why its last attempt failed.
     if status.phase not in FINISHED and state.resize_condition is not None:
         resize_type, reason, message = state.resize_condition
+        # `resize_condition` says why the node has no room for a resize. After an upgrade from Orchestra
+        # 0.5.0, the pod's saved state may hold an IN_PROGRESS condition there instead, which is ignored.
         if resize_type == PENDING:
             add_condition(PENDING, True, reason)
             status.conditions[-1].message = message
     if status.phase not in FINISHED and is_in_progress(state):
         add_condition(IN_PROGRESS, True, "Error" if state.resize_error else "")
+        # `resize_error` is why the last attempt to apply the resize failed. `resize_generation` is the pod's
+        # metadata.generation that requested the resize.
         if state.resize_error:
             status.conditions[-1].message = state.resize_error
         if state.resize_generation:

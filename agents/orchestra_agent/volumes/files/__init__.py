@@ -1,1 +1,1 @@
-"""Operations on the files in a volume, which the pod's containers may change at the same time."""
+"""File operations in a pod's volumes. They must allow for containers that change the files concurrently."""

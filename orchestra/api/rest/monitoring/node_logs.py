@@ -1,7 +1,7 @@
 """`nodes/NAME/proxy/logs/`: answers with a file or a directory of a node's log folder, as a kubelet does.
 
-`kubelet.py` loads this module with the first such request. The node's agent (Orchestra's kubelet) reads the
-folder, and rejects a path that leads out of it.
+`kubelet.py` calls `answer`. The node agent (Orchestra's kubelet) reads the folder, and rejects a path that
+leads out of it.
 """
 
 import asyncio
@@ -26,8 +26,8 @@ _NO_SNIFFING: Final = ("x-content-type-options", "nosniff")
 async def answer(call: RestCall, pod_streams: PodStreams) -> HttpResponse | None:
     """Answers a GET of `logs` or of a path below it. Raises: ApiError, ConnectionError.
 
-    `pod_streams` opens streams to the nodes' agents, not only for pods. The result is a redirect, or None
-    once the content has been written to `call.request`.
+    Despite its name, `pod_streams` can also open a stream for a node's logs. The result is a redirect, or
+    None once the content has been written to `call.request`.
     """
     request = call.request
     # `call.target` is the parsed URL. This is the part of its path after "/proxy", still percent-encoded.
@@ -37,7 +37,7 @@ async def answer(call: RestCall, pod_streams: PodStreams) -> HttpResponse | None
         raise BadRequest(f"the path of a node's log can have at most {_PATH_BYTES_MAX} bytes")
     stream_request = streams.StreamRequest(node_log=streams.NodeLogRequest(node=call.target.name, path=path))
     async with aclosing(pod_streams.open(stream_request, _no_input())) as messages:
-        # The agent's first message tells what the path names. The following ones have the content.
+        # The agent's first message says whether the path is a file or a directory. The rest have the content.
         entry = streams.StreamOutput.FromString(await anext(messages, b"")).entry
         if entry == streams.FORBIDDEN:
             raise Forbidden("only readable files and directories within the node's log folder are served")
@@ -65,6 +65,9 @@ def _media_type(entry: int, start: bytes) -> str:
 
 
 async def _no_input() -> AsyncIterator[bytes]:
-    """Yields the stream's input, which the agent ignores: one empty message, then none until cancelled."""
+    """Yields the messages from us to the agent, which ignores them: an empty one, and then no more.
+
+    It never returns, so our direction of the stream stays open.
+    """
     yield b""
     await asyncio.Event().wait()

@@ -1,7 +1,7 @@
-"""Turns changes of pods, Services and EndpointSlices into updates for the nodes' agents.
+"""Turns changes of pods, Services and EndpointSlices into updates for the node agents (Orchestra's kubelets).
 
-`hub.AgentHub` owns it, and it sends updates while this master is the leader (the master that runs the
-controllers). An *update* is an encoded object or its removal, and a *feed* produces the updates for some
+`hub.AgentHub` owns the `ObjectFeed`, which sends updates while this master (control plane server) is the
+elected leader. An *update* is an encoded object or its removal, and a *feed* produces the updates for some
 kinds. A *session* is the connection to one agent, and its *outbox* is the queue of updates for that agent.
 
 A pod goes only to the agent of its node, after the NetworkPolicies, volumes, ConfigMaps and Secrets that it
@@ -9,9 +9,9 @@ needs; this module drives the feeds for those. Services, EndpointSlices and the 
 agent. `Rounds` collects their changes, and sends them to all agents in batches, called *rounds*, at a limited
 rate.
 
-`for_agent` removes the projected volume with the ServiceAccount token from the copy of a pod that is sent,
-and sets automountServiceAccountToken instead. The agent then writes the volume's files itself, which is
-cheaper. `pod_for_node` converts the times in the pod's status to the node's clock.
+Two functions adapt the copy of a pod that is sent. `for_agent` replaces the projected volume that holds the
+ServiceAccount token by `automountServiceAccountToken: true`, from which the agent creates the same files more
+cheaply. `pod_for_node` shifts the status timestamps by the difference between the node's clock and ours.
 
 `ObjectFeed` also starts the *drain* of each terminating pod: the wait until no node routes new connections to
 the pod, after which its agent may stop it (see `drains.py`). A drain also ends at a deadline. A *stand-in* is
@@ -82,8 +82,7 @@ class ObjectFeed:
         self._volumes = VolumeFeed(informers, sessions)
         self.policies = PolicyFeed(informers, sessions, lambda pod: self._send_pod(pod.spec.nodeName, pod))
         self._services = informers.of(SERVICE)
-        # Finds the Services whose selectors match a pod.
-        self._selections = ServiceSelectorIndex()
+        self._service_selectors = ServiceSelectorIndex()
         self._slices = informers.of(ENDPOINT_SLICE)
         self._slices.add_index(_BY_TERMINATING_POD, _terminating_index_keys)
         self._slices.add_index(BY_SERVICE, service_of)
@@ -102,15 +101,15 @@ class ObjectFeed:
         self._unsubscribe = [
             *self.network.subscribe(),
             *self._volumes.subscribe(),
-            self._services.subscribe(self._selections.service_changed),
+            self._services.subscribe(self._service_selectors.service_changed),
             self._services.subscribe(self._service_changed),
             self._slices.subscribe(self._slice_changed),
             *self._configs.subscribe(),
             self.pods.subscribe(self._pod_changed),
             *self.policies.subscribe(),
         ]
-        # The replay omits objects that were deleted before now. `Rounds` must know that, because it sends a
-        # reconnecting agent only the changes that the agent has missed, including deletions.
+        # A reconnecting agent normally gets only the changes that it has missed. But the replay omits earlier
+        # deletions, so tell `Rounds` that an agent whose state is older than now may need all objects again.
         self._rounds.record_subscription()
 
     def start_leading(self) -> None:
@@ -139,6 +138,7 @@ class ObjectFeed:
         )
         for informer in informers:
             await informer.wait_revision(revision)
+        # The policy feed processes the informers' changes in a background task.
         await self.policies.wait_until_applied()
 
     def snapshot(self, node: str, *, keeps_pods: bool = False) -> dict[Hashable, bytes]:
@@ -152,12 +152,14 @@ class ObjectFeed:
             return snapshot
         pods = self.pods.by_index(BY_NODE, node)
         session = self._sessions.get(node)
-        if session is not None and self._rounds.table.unsealed_count:
-            # Some changes still wait for the next round. A pod gets environment variables for the Services of
-            # its namespace, so make the outbox send the waiting changes of those Services before the pods.
+        has_changes_for_next_round = self._rounds.table.unsealed_count > 0
+        if session is not None and has_changes_for_next_round:
+            # A pod gets environment variables for the Services of its namespace. So the outbox must send the
+            # changed Services of these namespaces before the pods, without waiting for the next round.
             session.outbox.expect_pods(pod.metadata.namespace for pod in pods)
         for stored_pod in pods:
-            # This is None for a new pod that is still held back until its NetworkPolicies have been sent.
+            # While a pod is held back for its NetworkPolicies, this is its earlier state, or None if it is
+            # new.
             released_pod = self.policies.visible_state(stored_pod)
             if released_pod is not None:
                 pod = for_agent(released_pod)
@@ -188,10 +190,9 @@ class ObjectFeed:
             self._pod_stopping(new, was_terminating=old is None)
 
     def _pod_stopping(self, pod: core.Pod, *, was_terminating: bool) -> None:
-        """Reports a terminating pod to the DrainNotifier, and to the `pod_reports` of its node's session.
+        """Starts the drain of a terminating pod, or defers that until this master leads.
 
-        `pod_reports` writes the pod statuses that the agent reports to the store. `was_terminating` means
-        that the pod was already terminating when this leader first saw it.
+        `was_terminating` means that the pod was already terminating when this leader first saw it.
         """
         if self._terminating_before_leading is not None:
             self._terminating_before_leading[pod.metadata.uid] = pod
@@ -199,7 +200,8 @@ class ObjectFeed:
         session = self._sessions.get(pod.spec.nodeName)
         awaits_slice = self._needs_slice_update(pod)
         if session is not None:
-            # If the agent has already reported that the pod has stopped, this removes the pod.
+            # `pod_reports` stores the pod statuses that the agent reports. If the agent has already reported
+            # this pod as stopped, the call deletes the Pod object from the store.
             session.pod_reports.pod_stopping(pod)
         # Agents that have not connected to this leader yet may still route to a pod that was already
         # terminating, so its drain lasts until the deadline.
@@ -214,7 +216,7 @@ class ObjectFeed:
             session.pod_reports.pod_gone(pod.metadata.uid)
 
     def _needs_slice_update(self, pod: core.Pod) -> bool:
-        """Whether the drain must wait for an EndpointSlice that lists a terminating pod as terminating.
+        """Whether a pod's drain must wait until an EndpointSlice shows that the pod is terminating.
 
         The EndpointSlice controller may lag, and still add the pod as ready. That is possible if the pod is
         ready, a Service selects it, and no slice lists it yet as either ready or terminating.
@@ -225,7 +227,7 @@ class ObjectFeed:
             return False
         if self._slices.by_index(_BY_TERMINATING_POD, uid):
             return False
-        return bool(self._selections.services_of(pod))
+        return bool(self._service_selectors.services_of(pod))
 
     def _send_pod(self, node: str, pod: core.Pod, *, removed: bool = False) -> None:
         session = self._sessions.get(node)
@@ -251,15 +253,17 @@ class ObjectFeed:
     ) -> None:
         service = next(iter(service_of(latest(old, new))), "")
         stand_ins = set() if ready_uids(new) else self._stand_ins(service)
-        # This increments a counter of EndpointSlice changes, and returns the drains that have finished. It
-        # must precede _send_to_all(), because an agent acknowledges an update by that counter's value.
-        drained = self._drain_notifier.drains.slice_changed(old, new, service, stand_ins)
+        # `drains` numbers the EndpointSlice changes, and agents report the number of the last one that they
+        # have applied. So it must see this change before the change is sent.
+        drained_pods = self._drain_notifier.drains.slice_changed(old, new, service, stand_ins)
         self._send_to_all(old, new)
         if new is not None and WAKES in new.metadata.annotations:
-            # The annotation marks a Service that can scale to zero, so clients' connections may be waiting
-            # for this endpoint. Rounds slow down while many pods are being created; suspend that slowdown.
+            # In Orchestra an idle workload can be scaled to zero. WAKES marks the slices of its Service,
+            # whose clients may be waiting for this endpoint. Rounds are normally less frequent while many
+            # pods are being created; `expedite` keeps that from delaying this change.
             self._rounds.expedite()
-        self._drain_notifier.notify(drained)
+        # Tells the agents of these pods that the drains have finished.
+        self._drain_notifier.notify(drained_pods)
 
     def _stand_ins(self, service: str) -> set[str]:
         """Returns the uids of the terminating pods that must serve a Service until they are replaced.
@@ -268,7 +272,8 @@ class ObjectFeed:
         """
         slices = self._slices.by_index(BY_SERVICE, service)
         has_ready_endpoint = any(is_ready(endpoint) for each in slices for endpoint in each.endpoints)
-        if has_ready_endpoint or service_may_sleep(slices):
+        can_scale_to_zero = service_may_sleep(slices)
+        if has_ready_endpoint or can_scale_to_zero:
             return set()
         # These endpoints are terminating but still serving.
         targets = (
@@ -289,12 +294,12 @@ class ObjectFeed:
         return bool(deployment.spec.replicas)
 
     def _send_to_all(self, old: ApiObject | None, new: ApiObject | None, precedes: str | None = None) -> None:
-        """Queues a change for every agent. Its key has the name, not the uid: agents index these by name.
+        """Queues a change for every agent.
 
         `precedes` is the namespace whose pods must not reach their nodes before this change, or ALL_PODS.
         """
         obj = latest(old, new)
-        # `number` is the numeric id of the kind.
+        # Agents identify these objects by name, not by uid. `number` is the numeric id of the kind.
         key = kind_of(obj).number, obj.metadata.namespace, obj.metadata.name
         if new is None:
             self._rounds.remove(key, encode_update(obj, removed=True), precedes)

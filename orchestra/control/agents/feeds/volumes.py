@@ -1,8 +1,11 @@
 """Sends each agent (the node daemon) the PersistentVolumes and PersistentVolumeClaims that concern its node.
 
-These are the claims of the node's pods with their volumes, and the volumes that the node *holds*: those whose
-data, or a copy of it, is on the node's disk. `dispatcher.ObjectFeed` owns this feed, and reports the changes
-of pods to it. A claim's *key* is its namespace/name.
+These are the claims of the node's pods with their volumes, and the volumes that the node *holds*. Orchestra
+provisions volumes on the nodes' own disks, and can keep copies of a volume on other nodes. `holders` returns
+the nodes that have the original or a copy.
+
+`dispatcher.ObjectFeed` owns this feed, and reports the changes of pods to it. A claim's *key* is its
+namespace/name.
 
 Each connected agent has a *session*, whose *outbox* queues the updates (new, changed or removed objects) that
 are yet to be sent to it.
@@ -57,8 +60,8 @@ class VolumeFeed:
             return set()
         if isinstance(obj, storage.PersistentVolumeClaim):
             return {pod.spec.nodeName for pod in self._caches.pods_using(claim_key(obj))}
-        # `reservation_key` is the key of the claim in the volume's spec.claimRef.
-        pods = self._caches.pods_using(reservation_key(obj))
+        key_in_claim_ref = reservation_key(obj)
+        pods = self._caches.pods_using(key_in_claim_ref)
         return {pod.spec.nodeName for pod in pods}.union(holders(obj))
 
     def _changed(
@@ -104,6 +107,6 @@ def _claim_uses(pod: core.Pod | None) -> set[tuple[str, str]]:
 
 
 def _key(obj: ApiObject) -> Hashable:
-    """Returns an object's outbox key. It has the name, not the uid: agents index these objects by name."""
-    # `number` is the kind's value in the API's protobuf enum of kinds.
+    """Returns the key by which an outbox replaces an unsent update of the same object with a newer one."""
+    # Agents identify these objects by name, not by uid. `number` is the numeric id of the kind.
     return kind_of(obj).number, obj.metadata.namespace, obj.metadata.name

@@ -1,5 +1,5 @@
 """Adds nodes to the cluster when their agents (Orchestra's kubelets) connect.
 
-An agent waits in the `registration_queue`, `registration` checks it and writes its Node object, and
-`pod_cidrs` allocates the node's ranges of pod addresses.
+`registration_queue.py` limits how many agents register at once. `registration.py` validates an agent's
+request and writes its Node object. `pod_cidrs.py` allocates the node's ranges of pod addresses.
 """

@@ -2,7 +2,8 @@
 
 The garbage collector, the namespace controller and the autoscalers use it to list, watch, delete and scale
 such objects. Their schemas are unknown here, so only their metadata and their scale subresource are parsed.
-Each request has the headers AS_AGGREGATOR, which name the user system:kube-aggregator, as in Kubernetes.
+As in Kubernetes, requests are made as the user system:kube-aggregator. AS_AGGREGATOR has the headers for
+that.
 
 `ExtensionClient` is the control plane's HTTPS client for such servers. Its `send` returns a whole response of
 at most `limit` bytes, and its `lines` yields a response line by line. An `ExtensionServer` is the address of
@@ -39,7 +40,7 @@ from orchestra.store.objects.extension_client import (
 _DISCOVERY_TIMEOUT_SECONDS: Final = 5.0
 _CALL_TIMEOUT_SECONDS: Final = 10.0
 # After a request has timed out, further requests to that server fail at once for this long, so that they
-# delay no controller. Discovery requests and watches neither cause this nor are affected by it.
+# delay no controller. This does not apply to discovery requests and watches.
 _FAIL_FAST_SECONDS: Final = 30.0
 # The limit on the number of objects of one kind, since the garbage collector keeps their metadata in memory.
 OBJECTS_MAX: Final = 100_000
@@ -92,7 +93,7 @@ class RemoteObject:
 
 
 class AggregatedApiClient:
-    """Reads and writes aggregated objects. Its methods mirror `ObjectStore`, which serves all other objects.
+    """Reads and writes the objects of aggregated API servers.
 
     Every method raises only ApiError.
     """
@@ -119,6 +120,7 @@ class AggregatedApiClient:
         if not 200 <= response.status < 300:
             raise Unavailable(f"bad status from {url}: {response.status}")
         try:
+            # Calls `parse_resources` on the body, in a thread if the body is large.
             listed = await parse_response(response, parse_resources)
         except ValueError as error:
             raise Unavailable(f"{url} is no APIResourceList: {error}") from None
@@ -150,7 +152,7 @@ class AggregatedApiClient:
                 raise Unavailable(f"the server of {kind} has sent no list")
             if len(found) + len(items) > OBJECTS_MAX:
                 break
-            # A server may ignore the limit, so yield to the event loop within a page too.
+            # A server that ignores `limit` can send a huge page. Parse it in slices, and let other tasks run.
             for start in range(0, len(items), _PAGE_OBJECTS):
                 found += (_parse_object(kind, each) for each in items[start : start + _PAGE_OBJECTS])
                 await asyncio.sleep(0)
@@ -168,7 +170,7 @@ class AggregatedApiClient:
         try:
             async with aclosing(self._remote.lines(kind.server, target, headers, seconds=seconds)) as lines:
                 async for line in lines:
-                    event = _parse_body(kind, ExtensionResponse(200, line))
+                    event = _parse_body(kind, ExtensionResponse(status=200, body=line))
                     if event.get("type") == "ERROR":
                         raise Expired(f"the watch of {kind} has failed: {str(event.get('object'))[:200]}")
                     yield _safe_string(event.get("type")), _parse_object(kind, event.get("object"))

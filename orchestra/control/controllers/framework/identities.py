@@ -1,10 +1,13 @@
 """The user name under which each controller writes, as admission webhooks and admission policies see it.
 
 Each controller has the same user as its counterpart in Kubernetes, so that webhooks and policies that exempt
-such users keep working. An `Author` is such a user with its groups. `controller_author` returns the one for a
-ServiceAccount in kube-system. CONTROLLER_MANAGER is `system:kube-controller-manager`. API_SERVER is
-`system:apiserver`, and EXEMPT is the same user, but bypasses webhooks. The code that runs the controllers
-calls `author_of`.
+such users keep working. The code that runs the controllers calls `author_of`.
+
+An `Author` is a user name with its groups:
+- `controller_author(NAME)` is `system:serviceaccount:kube-system:NAME`.
+- CONTROLLER_MANAGER is `system:kube-controller-manager`.
+- API_SERVER is `system:apiserver`.
+- EXEMPT is also `system:apiserver`, but admission webhooks are not called for its writes.
 """
 
 from collections.abc import Mapping
@@ -20,8 +23,9 @@ _AUTHORS: Final[Mapping[str, Author]] = {
     "taint-eviction": EXEMPT,
     "endpointslice": EXEMPT,
     "endpoints": EXEMPT,
+    # Maintains the Service default/kubernetes.
     "api-service": EXEMPT,
-    # This one fails a replicated volume over to its copy on another node.
+    # Only in Orchestra: when the node with a volume's data fails, this switches to a copy on another node.
     "volume-copies": EXEMPT,
     # In Kubernetes, the API server or the cluster's installer makes these writes.
     "cluster-ip": API_SERVER,

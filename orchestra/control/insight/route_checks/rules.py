@@ -1,9 +1,8 @@
 """Converts the rules of Ingresses, HTTPRoutes and GRPCRoutes into one form, and matches them against a URL.
 
-This helps to diagnose why requests to a URL fail. `entry_points.py` lists the rules, and for the command
-`orchestra why URL`, `why/route_chain.py` finds those that match. The rules are read from the objects, and not
-from the table of routes that the ingress proxies serve, because the diagnosis also has to find the rules that
-are not served.
+The command `orchestra why URL` uses this to diagnose why requests to a URL fail. The rules are read from the
+API objects, and not from the routing table of the ingress proxies. That table lacks the rules of rejected
+objects, which the diagnosis has to find too.
 """
 
 from collections.abc import Iterator
@@ -88,8 +87,8 @@ def rules_of_ingress(ingress: networking.Ingress) -> list[RouteRule]:
                     # `prefix_of` drops a final "/*" from a path of the type ImplementationSpecific.
                     yield RouteRule((rule.host,), prefix_of(path), PathType.PREFIX, backends(path.backend))
         if ingress.spec.HasField("defaultBackend"):
-            # It applies to all hosts (""). The Ingress's own hosts are listed too, so that it gets a higher
-            # `host_rank` for them.
+            # The default backend applies to all hosts (""). The Ingress's own hosts are listed too, so that
+            # for them it outranks the default backends of Ingresses that do not name the host.
             hosts = ("", *dict.fromkeys(rule.host for rule in ingress.spec.rules[:PATHS_MAX]))
             yield RouteRule(
                 hosts, "", PathType.PREFIX, backends(ingress.spec.defaultBackend), is_default=True
@@ -99,7 +98,7 @@ def rules_of_ingress(ingress: networking.Ingress) -> list[RouteRule]:
 
 
 def rules_of_route(namespace: str, spec: Json) -> list[RouteRule]:
-    """Returns the rules of an HTTPRoute or a GRPCRoute, given its spec as parsed JSON.
+    """Returns up to PATHS_MAX rules of an HTTPRoute or a GRPCRoute, given its spec as parsed JSON.
 
     A malformed spec raises KeyError, TypeError etc.
     """
@@ -157,14 +156,15 @@ def host_rank(name: str, host: str, *, one_label: bool) -> int | None:
         return _URL_CHARS_MAX
     if name and one_label and name != f"*.{host.partition('.')[2]}":
         return None
-    # A name covers the host if it is "", or a wildcard whose suffix the host has.
+    # `covers` is true if `name` is "" (all hosts), or a wildcard such as *.example.com that matches `host`.
     return len(name) if covers(name, host) else None
 
 
 class RuleMatch(NamedTuple):
     """How well a rule matches a URL."""
 
-    # The rule with the highest rank gets the request.
+    # The rule with the highest rank gets the request. Ranks compare first by the host's rank. Then a path
+    # beats a default backend, an exact path beats a prefix, and a longer path beats a shorter one.
     rank: tuple[int, ...]
     # False if the match also depends on something that is not evaluated: a regular expression, or the
     # request's method, headers or query parameters.
@@ -176,7 +176,7 @@ def match_rule(rule: RouteRule, rank_of_host: int, path: str) -> RuleMatch | Non
     if not path:
         return RuleMatch((rank_of_host,), is_certain=True)
     if rule.path_type is PathType.PATTERN:
-        # The pattern is not evaluated. Only the literal text with which it begins is compared.
+        # The pattern is not evaluated. Only the literal text with which it begins is compared, ignoring case.
         prefix = literal_prefix(rule.path[:PATH_LENGTH_MAX])
         matches = path.lower().startswith(prefix.lower())
     elif rule.path_type is PathType.EXACT:

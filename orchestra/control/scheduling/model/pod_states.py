@@ -13,7 +13,7 @@ from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import core
 
 # The scheduler prefers not to put a pod on a node where another pod of the same controller has just failed.
-# That lasts until the failed pod is this old.
+# The penalty ends this long after the failed pod's creationTimestamp.
 FAILURE_PENALTY_NS: Final = 300 * NS_PER_SECOND
 
 
@@ -31,8 +31,8 @@ def affects_scheduling(old: core.Pod, new: core.Pod, *, is_only_status: bool = F
         not old.spec.nodeName
         # FINISHED has the phases Succeeded and Failed.
         or (old.status.phase in FINISHED) != (new.status.phase in FINISHED)
-        # During an in-place resize, the pod's effective resource requests depend on the status. A pod of
-        # generation 1 has never been resized.
+        # During an in-place resize, `requests_of` also counts the old requests, which are in the status. A
+        # resize increments metadata.generation, so the comparison is skipped while that is still 1.
         or (new.metadata.generation > 1 and requests_of(old) != requests_of(new))
         or (
             not is_only_status
@@ -52,7 +52,7 @@ def _has_new_uid_owner_or_deletion(old: core.Pod, new: core.Pod) -> bool:
 
 
 def failure_penalty_ns(pod: core.Pod, wall_ns: int) -> int:
-    """Returns for how much longer a failed pod lowers its node's score. It is 0 for any other pod."""
+    """Returns how long a failed pod's penalty still lasts at the Unix time `wall_ns`; 0 for any other pod."""
     if not pod.spec.nodeName or pod.status.phase != "Failed":
         return 0
     return max(0, FAILURE_PENALTY_NS - max(0, wall_ns - ns_of(pod.metadata.creationTimestamp)))

@@ -41,11 +41,12 @@ FUNCTIONS: Final = _by_name(
     for overload in module.OVERLOADS
 )  # fmt: skip
 
-# The types that an expression can name, as in `type(self) == string`. A type's `value_kind` is the name that
-# `kind_of` returns for its values at run time. COMPARABLE are the scalar types that `<` can order.
+# The types that an expression can name, as in `type(self) == string`. They are keyed by `value_kind`, the
+# type's name at run time. `kind_of(value)` returns the same name for a value of that type.
 TYPE_NAMES: Final = {
     of_type.value_kind: of_type
     for of_type in (
+        # The scalar types that `<` can order.
         *operators.COMPARABLE,
         types.NULL,
         types.CelType("type"),
@@ -74,7 +75,10 @@ class Dispatcher(dict[tuple[type, ...], Function]):
         ]
 
     def choose(self, *values: Any) -> Function:
-        """Returns the implementation for these arguments, wrapped to charge its CEL cost, and caches it."""
+        """Returns the implementation for these arguments, and caches it.
+
+        `with_cost` wraps it so that each call counts toward Kubernetes' cost limit for CEL expressions.
+        """
         kinds = [kind_of(value) for value in values]
         function = next(
             (overload.with_cost() for overload in self._overloads if overload.accepts(kinds)),

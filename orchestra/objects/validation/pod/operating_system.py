@@ -1,10 +1,6 @@
-"""Validates a pod's `spec.os` and its Windows options, for `spec.py`.
+"""Validates a pod's `spec.os` and its Windows options, as part of the validation of a PodSpec.
 
 Orchestra has no Windows nodes. The rules exist so that it accepts and rejects the same pods as Kubernetes.
-
-`with_kubernetes_path(path, kubernetes_path)` is for an error that Kubernetes reports at another field path.
-REST clients get `kubernetes_path`. Orchestra's command line uses `path`, which leads to the offending value,
-to show its line in a manifest.
 
 Source: Kubernetes' validateOS, validateWindows and validateWindowsSecurityContextOptions.
 """
@@ -31,7 +27,8 @@ def validate_operating_system(errors: FieldErrors, spec: core.PodSpec, path: str
     os_name = spec.os.name
     if spec.HasField("os"):
         name_path = f"{path}.os.name"
-        # Kubernetes reports a missing name at `os.name`, but an unsupported one at `os`.
+        # Kubernetes reports an unsupported name at `os`, not at `os.name`. `with_kubernetes_path` gives REST
+        # clients the same path, while Orchestra's CLI keeps `os.name` to show the right line of a manifest.
         name_errors = errors.with_kubernetes_path(name_path, f"{path}.os") if os_name else errors
         name_errors.one_of(name_path, os_name, ("linux", "windows"), optional=False)
     for context_path, context in _security_contexts(spec, path):
@@ -94,7 +91,7 @@ def _validate_host_process(errors: FieldErrors, spec: core.PodSpec, path: str) -
             why = "pod hostProcess value must be identical if both are specified"
             errors.invalid(f"{context_path}.windowsOptions.hostProcess", options.hostProcess, why)
     if any(host_process_flags) and not all(host_process_flags):
-        errors.invalid(path, "", "if one container has hostProcess, then all must have it")
+        errors.invalid(path, value="", detail="if one container has hostProcess, then all must have it")
     if any(host_process_flags) and not spec.hostNetwork:
         errors.invalid(
             f"{path}.hostNetwork", value=False, detail="must be true for containers with hostProcess"

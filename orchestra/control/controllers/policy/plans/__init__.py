@@ -1,4 +1,4 @@
-"""Pure functions, without I/O, that compute what the controllers in the parent package have to write.
+"""Pure functions, without I/O, that compute the desired state of API objects for the policy controllers.
 
-Its only module, `flow_control`, is for the default objects of API Priority and Fairness.
+The only module, `flow_control`, computes the default FlowSchemas and PriorityLevelConfigurations.
 """

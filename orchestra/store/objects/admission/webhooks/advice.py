@@ -29,7 +29,9 @@ def describe_cause(client_config: "WebhookClientConfig", why: FailureCause) -> s
     return {
         FailureCause.NO_SERVICE: f"{server} does not exist, or has no port {service.port}",
         FailureCause.NO_ENDPOINTS: f"{server} has no ready pod",
+        # Orchestra can scale an idle workload to zero.
         FailureCause.ASLEEP: f"the pods of {server} are scaled to zero",
+        # The node agents (Orchestra's kubelets) of these nodes have no connection to the control plane.
         FailureCause.NO_AGENT: f"the pods of {server} are on nodes that are not connected",
         FailureCause.REFUSED: f"{server} cannot be reached",
         FailureCause.CERTIFICATE: f"{server} has no valid certificate that verifies against the caBundle",
@@ -56,9 +58,9 @@ def bypass_advice(hook: Hook, why: FailureCause) -> str:
     # The kind and the name of the webhook's configuration object, as arguments of a command.
     named = f"{hook.kind.singular} {shlex.quote(hook.configuration)}"
     remove = f"`orchestra delete {named}`"
-    # With `failurePolicy: Ignore`, a webhook that times out would still delay each write. `fails_open` means
-    # that the webhook has this policy already.
-    if why is FailureCause.TIMEOUT or hook.fails_open:
+    already_ignores_failures = hook.fails_open
+    # `failurePolicy: Ignore` is no fix for a timeout, because each write would still wait for the webhook.
+    if why is FailureCause.TIMEOUT or already_ignores_failures:
         return f"remove its configuration with {remove}"
     patch = json.dumps({"webhooks": [{"name": hook.name, "failurePolicy": "Ignore"}]}, separators=(",", ":"))
     return (
