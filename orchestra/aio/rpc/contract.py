@@ -3,7 +3,7 @@
 Two "engines" implement them: our own HTTP/2 implementation in `rpc.http2`, and the library grpcio in
 `rpc.grpcio`. The names and semantics are those of `grpc.aio`, except that every failed call raises CallError.
 Messages have the type `Any`, because their classes come from protobuf descriptors at run time.
-COMPRESSED is re-exported: it is the metadata entry with which either side of a call has its messages gzipped.
+COMPRESSED is re-exported. A caller or a handler adds this entry to its metadata to gzip what it sends.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -38,7 +38,8 @@ EOF: Final = _Eof()
 class CallError(OrchestraError):
     """A call has ended with a status other than OK.
 
-    details: the server's message, or a constant of the module `causes` if the server did not answer.
+    details: the server's message. If the server did not answer, a text from `causes.py`, such as "connection
+        refused".
     sent: False if the server has certainly not processed the request, so that a retry is safe.
     """
 
@@ -79,10 +80,9 @@ class RequestOrigin:
         # The socket, or None with the grpcio engine, which does not expose it.
         self.socket = socket
         self.has_tls = has_tls
-        # The trusted CA certificate, as DER, at the end of the client certificate's chain. None without one.
+        # The CA certificate (DER) that verified the client's certificate, or None if the client sent none.
         self.authority = authority
-        # The server's AccessGuard caches the authenticated caller here. It is None until a caller is
-        # identified.
+        # The authenticated caller, as cached by the server's AccessGuard (see below). None until it is known.
         self.state: Any = None
         # A handler may set this to override the server's keep-alive for this connection. grpcio ignores it.
         self.keepalive: Keepalive | None = None
@@ -153,7 +153,7 @@ class Method:
     handler: Callable[[Any, Context], Awaitable[Any]]
     # Parses a request. None if the handler takes the encoded bytes.
     decode: Callable[[bytes], Any] | None
-    # Serializes a response. A response that already is `bytes` is sent unchanged. None if all responses are.
+    # Serializes a response, unless that is `bytes` already. None if the handler produces only `bytes`.
     encode: Callable[[Any], bytes] | None
     streams_requests: bool = False
     streams_responses: bool = False
@@ -236,11 +236,11 @@ class Channel(Protocol):
         ...
 
     async def wait_until_unresponsive(self) -> None:
-        """Keeps pinging the server, and returns once it has not responded for `Keepalive.probe_timeout_ms`.
+        """Keeps pinging the server, and returns once a ping has been unanswered for too long.
 
-        An unanswered ping from an earlier call of this method counts too, so it may return at once. It also
-        returns if no connection is open. It does not close the connection. With the grpcio engine, which
-        cannot ping on demand, it never returns.
+        The limit is `probe_timeout_ms` of the channel's keep-alive settings. It also applies to a ping that
+        an earlier call of this method has sent. The method returns too if no connection is open, and never
+        closes one. With the grpcio engine, which cannot ping on demand, it never returns.
         """
         ...
 
@@ -279,9 +279,9 @@ class Tls:
     requires_client: bool = True
     # Whether the server also accepts connections without TLS, on the same port.
     allows_plain_text: bool = False
-    # On a client, the name that the server's certificate must be valid for, or "" for the host that is
-    # dialed. Any non-empty value also raises the minimum TLS version from 1.2 to 1.3, so the cluster's own
-    # servers set it too. A server that also serves HTTP/1.1 still accepts TLS 1.2.
+    # On a client, the name that the server's certificate must be valid for, or "" for the dialed host.
+    # On both clients and servers, a non-empty value also raises the minimum TLS version from 1.2 to 1.3.
+    # A server that accepts HTTP/1.1 besides gRPC is exempt from that minimum.
     server_name: str = ""
     # A client's additional check. It receives the server's certificate and the CA certificate at the end of
     # its chain, both as DER. It returns a reason to reject the server, or "" to accept it.
@@ -298,7 +298,7 @@ class AccessGuard(Protocol):
 
     @property
     def is_open(self) -> bool:
-        """Whether it admits every caller without authentication, and so does not need a RequestOrigin."""
+        """Whether it admits every caller. The server then need not tell it each call's connection."""
         ...
 
     def on_renewal(self, renew: Callable[[Tls], None]) -> None:
@@ -306,7 +306,7 @@ class AccessGuard(Protocol):
         ...
 
     def protect(self, method: Method) -> Method:
-        """Returns the method wrapped in its access checks. Raises: KeyError if there is no rule for it."""
+        """Returns the method wrapped in access checks. Raises: KeyError if none are defined for its path."""
         ...
 
 

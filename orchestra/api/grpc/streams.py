@@ -1,7 +1,7 @@
 """The Streams gRPC service: exec, attach, port-forward and node logs.
 
-This module authorizes a stream and takes it through admission. `PodStreams` then connects the caller with the
-node's agent (its kubelet). The masters are the control plane servers. Agents are connected only to the
+This module authorizes a stream and runs admission control on it. `PodStreams` then connects the caller with
+the node agent (the kubelet). The masters are the control plane servers. Agents are connected only to the
 leading master, the one that runs the controllers, so any other master forwards the stream to that one.
 """
 
@@ -32,12 +32,13 @@ class StreamsService:
     @with_encoded_requests
     async def Open(self, requests: AsyncIterator[bytes], context: Context) -> AsyncGenerator[bytes, None]:
         request = _request_in(await anext(requests, b""))
-        # CALLER is the client of this call. It must have the permission that `right_to_open` returns.
-        await CALLER.get().require(right_to_open(request))
-        # `review_stream` runs admission. It is skipped if another master has run it and forwarded the stream.
-        # Any client could send FORWARDED_BY, so it counts only from a superuser, which every master is.
-        # `actor` is the user that has authenticated, not a user that it impersonates.
-        if not (CALLER.get().actor.is_superuser and FORWARDED_BY in dict(context.invocation_metadata())):
+        caller = CALLER.get()
+        # `right_to_open` returns the permission that this type of stream needs, such as for pods/exec.
+        await caller.require(right_to_open(request))
+        # A master that forwards a stream has run admission (`review_stream`) already, and adds the metadata
+        # key FORWARDED_BY. Any client could add that key, so it counts only from a superuser. Masters
+        # authenticate as superusers. `actor` is the authenticated user, before any impersonation.
+        if not (caller.actor.is_superuser and FORWARDED_BY in dict(context.invocation_metadata())):
             await review_stream(self._objects, request)
         async with aclosing(self._pod_streams.open(request, requests, context)) as outputs:
             async for message in outputs:
@@ -50,8 +51,8 @@ def _request_in(message: bytes) -> streams.StreamRequest:
         first = streams.StreamInput.FromString(message)
     except DecodeError:
         raise BadRequest("the first message is not a StreamInput") from None
-    # `what` is the protobuf oneof with the type of stream. A stream of the type `use` connects to no pod. It
-    # starts a Service's workloads if they are scaled to zero, and keeps them running until the call ends.
+    # `what` is the protobuf oneof with the type of stream. The type `use` is for Orchestra's scale to zero.
+    # Such a stream connects to no pod, but keeps a Service's workloads scaled up until the call ends.
     if not first.HasField("open") or first.open.WhichOneof("what") is None:
         raise BadRequest("the first message has to say what to open: exec, attach, port, use or node_log")
     return first.open

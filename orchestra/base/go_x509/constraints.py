@@ -27,8 +27,8 @@ def check_name(tag: int, name: str | IpAddress, permitted: Subtrees, excluded: S
     """Checks one subject alternative name against a CA's name constraints. Raises: Untrusted.
 
     tag: the ASN.1 tag of the name's type, such as DNS.
-    permitted, excluded: the constraints. Their `texts` has those on DNS names, e-mail addresses and URIs, by
-        tag, and their `networks` has those on IP addresses.
+    permitted, excluded: the constraints. In each, `texts` maps a tag to the constraints for that type of name
+        (DNS name, e-mail address or URI), and `networks` lists the IP ranges.
     """
     if isinstance(name, str):
         if (tag == DNS and not names.is_domain(name)) or (tag == EMAIL and not names.parse_mailbox(name)):
@@ -57,14 +57,15 @@ def _matches(tag: int, name: str, constraint: str, *, is_excluded: bool) -> bool
         name = _uri_domain(name)
     if not constraint:
         return True
-    # The labels begin with the top-level domain. A leading dot asks for at least one more label.
+    # Labels are compared in reverse: a.example.com is ["com", "example", "a"]. A constraint with a leading
+    # dot matches only subdomains.
     labels = name.lower().split(".")[::-1] if name else []
     required = constraint.lower().removeprefix(".").split(".")[::-1]
     labels_min = len(required) + 1 if constraint.startswith(".") else len(required)
     if len(labels) < labels_min:
         return False
     if is_excluded and name.startswith("*") and len(labels) > 1:
-        # The wildcard could stand for the constraint's leftmost label, which is the last in `required`.
+        # Excluding a.example.com also excludes *.example.com, so ignore the constraint's leftmost label.
         required.pop()
     return labels[: len(required)] == required
 
@@ -84,7 +85,8 @@ def _uri_domain(uri: str) -> str:
 def has_valid_policies(chain: Sequence[Certificate]) -> bool:
     """Whether a chain, leaf first, has a valid policy, or none of its certificates requires one.
 
-    Any policy is acceptable to us, so only the deepest level of RFC 5280's policy tree is needed.
+    We do not ask for any particular policy. So it is enough to know that some policy stays valid down to the
+    leaf, and only the current level of RFC 5280's policy tree is kept.
     """
     # The path goes from the certificate below the root to the leaf. The root's own extensions do not count.
     path = chain[-2::-1] if len(chain) > 1 else []

@@ -1,9 +1,11 @@
 """Implements `orchestra wait`, which works like `kubectl wait`.
 
-It waits until objects have a status condition or a value at a JSONPath, are created, or are deleted. After a
-timeout on a condition, it also explains why the pods are not ready. A `ParsedObject` is a custom object,
-whose `content` is plain JSON. Built-in objects are protobuf messages. The exception `Reported` carries
-finished error lines, which the command line prints before it exits with a failure.
+It waits until objects have a status condition or a value at a JSONPath, are created, or are deleted. If the
+wait for a condition of a pod or a workload times out, it also explains why that pod, or the workload's pods,
+are not ready.
+
+Objects of built-in kinds are protobuf messages. A custom resource is a `ParsedObject`, whose `content` is
+plain JSON. The exception `Reported` carries error lines, which the command line prints before it fails.
 """
 
 import asyncio
@@ -70,13 +72,13 @@ def parse_condition(text: str) -> Callable[[ApiObject], bool]:
         end = rest.rfind("}")
         if not rest.startswith("{") or end < 0 or rest[end + 1 : end + 2] not in ("", "="):
             raise UsageError("jsonpath wait format must be --for=jsonpath='{.status.readyReplicas}'=3")
-        # The parsed JSONPath. It is evaluated on the object's manifest, in the form of plain JSON data.
-        steps = relaxed_path(rest[: end + 1])
+        # `manifest` converts an object to plain JSON data, in which `find_path` looks up the parsed JSONPath.
+        parsed_path = relaxed_path(rest[: end + 1])
         has_expected_value = end + 1 < len(rest)
         wanted = rest[end + 2 :]
 
         def has_value(obj: ApiObject) -> bool:
-            found = [format_value(value) for value in find_path(steps, manifest(obj))]
+            found = [format_value(value) for value in find_path(parsed_path, manifest(obj))]
             return wanted in found if has_expected_value else any(found)
 
         return has_value
@@ -212,12 +214,12 @@ async def _find_targets(
 ) -> tuple[FoundObjects, list[tuple[Kind, str, str]]]:
     """Returns the existing objects to wait for, and for --for=create each awaited kind, namespace and name.
 
-    For --for=create with a selector, it waits until an object matches. `find` gets the objects that the
-    command line names by file, by name or by selector, and `custom=True` makes it accept custom resources.
+    For --for=create with a selector, it waits until an object matches. `find` fetches the objects that the
+    command line selects. With `custom=True`, these may be custom resources as well as built-in ones.
     """
     if wanted == "create" and session.arguments:
+        # Parses the positional arguments. `targets` has a (kind, name) for `pod/web`, but none for `pods`.
         selection = await select_with_custom_kinds(session, session.arguments)
-        # The targets are the objects that the arguments give by name. There are none if they give only kinds.
         if selection.targets:
             return FoundObjects(), [(kind, session.namespace, name) for kind, name in selection.targets]
         return await _poll_until_found(session, timeout_seconds), []
@@ -228,6 +230,7 @@ async def _find_targets(
         return FoundObjects(), targets
     found = await find(session, custom=True)
     if wanted == "delete":
+        # An object that is gone already is no error.
         found.ignore_missing()
     found.raise_failures()
     return found, []

@@ -1,15 +1,20 @@
-"""Maintains the state that all streams of the dashboard's overview share, and wakes them after each change.
+"""Maintains the data of the overview, the summary of the cluster in Orchestra's web dashboard.
 
-The publisher runs on the leading master, and does work only while the overview has viewers. It owns the
-ClusterIndex (the health of pods, workloads, nodes and PersistentVolumeClaims), and adds the masters, the
-nodes' resource usage, the "findings" (problems that `orchestra doctor` reports), and the problems of "sites"
-(Ingresses, Gateways, Gateway API routes and Services). Each viewer has a streaming call, which `overview.py`
-serves: it iterates over `states`, and reads the publisher's attributes.
+Each viewer of the overview has a streaming call, which `overview.py` serves. That call iterates over `states`
+to wait for changes, and reads the publisher's attributes. So all viewers share one copy of the data.
 
-"Machines" here means Nodes and PersistentVolumes. The "hub" holds the connections of the nodes' agents, and
-this master's informers. `InsightSources` has the parts of the control plane that the dashboard reads, and
-`MastersInfo` what this master knows about all masters. A `Supervisor` runs named tasks, and restarts those
-that crash.
+The publisher runs on the leader among the masters (the control plane servers), and works only while there are
+viewers. It publishes:
+
+- the ClusterIndex, which has the health of pods, workloads, nodes and PersistentVolumeClaims;
+- the state of the masters, and the nodes' resource usage;
+- "findings": the problems that `orchestra doctor` reports, for masters and for "machines", which here means
+  Nodes and PersistentVolumes;
+- the problems of "sites": Ingresses, Gateways, Gateway API routes and Services.
+
+`InsightSources` has the parts of the control plane that the dashboard reads. Its `hub` holds this master's
+informers, and its connections to the node agents (the kubelets). `MastersInfo` is what this master knows
+about all masters. A `Supervisor` runs named tasks, and restarts those that crash.
 """
 
 import asyncio
@@ -42,7 +47,7 @@ if TYPE_CHECKING:
     from orchestra.control.insight.route_checks.monitor import SiteMonitor, SiteProblem
 
 # How often the nodes' resource usage is published.
-LOADS_SECONDS: Final = 5.0
+_USAGE_SECONDS: Final = 5.0
 # The polling interval for state that no informer reports, such as a master that has stopped.
 _TICK_SECONDS: Final = 1.0
 # The shortest pause between two publications, and the longest that throttling adds.
@@ -50,7 +55,7 @@ _PAUSE_SECONDS_MIN: Final = 0.04
 _PAUSE_SECONDS_MAX: Final = 2.0
 # Throttling waits this many seconds for each second of CPU time, which bounds the overview's CPU share.
 _WAIT_FACTOR: Final = 20
-# Up to this much idle time counts as waiting done in advance, so that a short burst of work delays nothing.
+# `_throttle` subtracts up to this much earlier idle time from its wait, so a short burst is not delayed.
 _BURST_SECONDS: Final = 5.0
 # The index is kept for this long after the last viewer has left, so that reloading the page is cheap.
 _LINGER_SECONDS: Final = 60.0
@@ -97,7 +102,7 @@ class OverviewPublisher:
         self.backup_time: int | None = None
         # The wall time of the last publication, in seconds.
         self.now = 0.0
-        # The total usage of all nodes, and the number of times that it was refreshed, once in LOADS_SECONDS.
+        # The total usage of all nodes, refreshed every _USAGE_SECONDS, and a counter of those refreshes.
         self.used = pb.Amounts()
         self.usage_version = 0
         # Caches the overview's summary (counts by health, and the worst problems) until the next publication.
@@ -123,7 +128,7 @@ class OverviewPublisher:
         self._viewers += 1
         self._has_viewer.set()
         try:
-            # The first state is computed after the call has begun, so that a caller sees its own writes.
+            # Check the sites again now, so that the first state reflects what the caller has just written.
             await (await self._site_monitor()).catch_up()
             # The index sets this event at each change. Setting it here forces a publication.
             self.index.changed.set()
@@ -161,7 +166,7 @@ class OverviewPublisher:
             self._publish(is_running=False)
 
     async def _follow_gateways(self, tasks: Supervisor) -> None:
-        """Gives the index the URLs that Gateways and HTTPRoutes provide, and notifies it when they change."""
+        """Lets the index look up the URLs of Gateways and HTTPRoutes, and tells it when they change."""
         module = await import_in_thread("orchestra.control.insight.gateway_routes")
         routes = module.GatewayRoutes(self._objects, self.index.invalidate_addresses)
         self.index.gateway_urls = routes.urls
@@ -169,7 +174,7 @@ class OverviewPublisher:
         await routes.synced.wait()
 
     async def _site_monitor(self) -> "SiteMonitor":
-        """Returns the monitor that finds the problems of sites. Its `catch_up` brings them up to date."""
+        """Returns the monitor that checks the sites for problems, and creates it at first use."""
         module = await import_in_thread("orchestra.control.insight.route_checks.monitor")
         if self._sites is None:
             self._sites = module.SiteMonitor(self._sources, self._clock)
@@ -177,7 +182,7 @@ class OverviewPublisher:
 
     @property
     def site_problems(self) -> "Mapping[str, Sequence[SiteProblem]]":
-        """The problems of Ingresses, routes and Services by namespace. The namespace "" has all."""
+        """The problems of sites by namespace. The key "" has those of all namespaces together."""
         return {} if self._sites is None else self._sites.problems
 
     def _drop_state(self) -> None:
@@ -197,7 +202,7 @@ class OverviewPublisher:
         loop = asyncio.get_running_loop()
         wanted_at = loop.time()
         ticked_at = -_TICK_SECONDS
-        usage_refreshed_at = -LOADS_SECONDS
+        usage_refreshed_at = -_USAGE_SECONDS
         published: tuple[object, ...] = ()
         while self._viewers or loop.time() < wanted_at + _LINGER_SECONDS:
             wanted_at = loop.time() if self._viewers else wanted_at
@@ -211,7 +216,7 @@ class OverviewPublisher:
             if loop.time() >= ticked_at + _TICK_SECONDS:
                 ticked_at = loop.time()
                 await self._poll_masters()
-            is_usage_due = loop.time() >= usage_refreshed_at + LOADS_SECONDS
+            is_usage_due = loop.time() >= usage_refreshed_at + _USAGE_SECONDS
             if is_usage_due:
                 usage_refreshed_at = loop.time()
                 self.usage_version += 1
@@ -267,7 +272,7 @@ class OverviewPublisher:
     async def _poll_masters(self) -> None:
         # `members` are those of the masters' Raft group. There are none with an external etcd.
         members = self._masters.members()
-        # `views` would have what each master reports about itself, but the masters are not asked here.
+        # `views` is for member lists fetched from each master. The overview uses only this master's list.
         self.master_findings = list(master_findings(members, views={}))
         self.masters = [
             pb.Master(
@@ -295,7 +300,8 @@ class OverviewPublisher:
 
 def _member_state(member: api.ClusterMember) -> pb.State.ValueType:
     """Returns BAD for a master with a problem, BUSY for one that does not vote yet, and otherwise WELL."""
-    # `started` is whether the member has ever run, and `active` whether the leader has heard from it lately.
+    # `problem` describes a known fault, or is "". `started` is whether the member has ever run, and `active`
+    # whether the leader has heard from it lately.
     if member.problem or not member.started or (member.HasField("active") and not member.active):
         return pb.BAD
     return pb.BUSY if member.learner else pb.WELL

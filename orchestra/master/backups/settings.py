@@ -1,6 +1,6 @@
 """The settings of scheduled backups: when they are taken, where they go, and how many are kept.
 
-`cli/daemons/backup_flags.py` creates them from the master's flags.
+`cli/daemons/backup_flags.py` creates them from the command line of a master (a control plane server).
 """
 
 from pathlib import Path
@@ -42,6 +42,6 @@ class BackupSettings:
     location: Location
     # How many backups are kept. 0 keeps all.
     keep: int
-    # Whether a backup also holds the images pushed to the built-in registry, and the data of volumes.
+    # Whether a backup also holds the images in Orchestra's own image registry, and the data of volumes.
     images: bool = False
     volumes: bool = False

@@ -44,7 +44,7 @@ def render_path(path: Path) -> str:
 class FieldProblem:
     """One problem with one field of a JSON value."""
 
-    # The keys and indexes from the root of the JSON value. Callers use them to find the line in a file.
+    # The keys and indexes that lead from the root of the JSON value to the field.
     path: Path
     message: str
     reason: str = INVALID
@@ -59,7 +59,7 @@ class FieldProblem:
     def violation(self, prefix: str = "") -> Violation:
         """Returns the problem as a Violation, a field's validation error like Kubernetes' StatusCause.
 
-        `prefix` is the path of the value that was decoded.
+        `prefix` goes before the field's path. It is "metadata" if only an object's metadata was decoded.
         """
         field = self.field
         separator = "." if prefix and field and not field.startswith("[") else ""

@@ -1,7 +1,7 @@
 """The field paths in the errors of custom objects and of their schemas.
 
-While pruning or validation walks an object, the current path is a linked list (a PathLink). Extending it
-costs one tuple, and it is converted to text only for an error.
+While an object is validated or pruned of unknown fields, the current path is a linked list (a PathLink).
+Extending it costs one tuple, and it is converted to text only for an error.
 """
 
 from typing import Any, Final, TypeAlias

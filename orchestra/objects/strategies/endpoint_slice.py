@@ -1,11 +1,14 @@
 """The API strategy for EndpointSlice: its rules for writes, and how it is printed.
 
-An EndpointSlice lists the current backends of a Service. The endpoints controller writes most of them. The
-base class in `strategy.py` documents each attribute and hook of a strategy.
+An EndpointSlice lists the current backends of a Service. The EndpointSlice controller writes most of them.
+The base class in `strategy.py` documents each attribute and hook of a strategy.
 
-A violation that is added to `errors.lenient` rejects only writes through Kubernetes' REST API. Writes through
-Orchestra's own gRPC API succeed with a warning, because Orchestra 0.4.0 accepted such objects. Syntax checks
-return an error message, or None for a valid text. `errors.check` runs one, and returns whether it passes.
+Orchestra serves both Kubernetes' REST API and a gRPC API of its own. `errors.lenient` collects the violations
+that fail a write through REST, but are only warnings through gRPC. That keeps gRPC compatible with an earlier
+release, which lacked these checks.
+
+Syntax checks such as `names.dns_label` return an error message, or None for a valid text. `errors.check` runs
+one, and returns whether it passes.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -71,7 +74,7 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
                 port.name = ""
 
     def is_new_generation(self, new: discovery.EndpointSlice, old: discovery.EndpointSlice) -> bool:
-        """Whether the labels have changed. That increments the generation, as new endpoints or ports do."""
+        """Whether a change of metadata alone increments the generation. A change of the labels does."""
         return new.metadata.labels != old.metadata.labels
 
     def validate_before_defaults(
@@ -113,7 +116,7 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
     def warnings(self, obj: discovery.EndpointSlice) -> Iterator[Violation]:
         if obj.addressType == "FQDN":
             yield Violation("spec.addressType", "FQDN endpoints are deprecated")
-        # The warnings about addresses apply to both creates and updates.
+        # `update_warnings` ignores its argument `old`, so it can check a new object too.
         yield from self.update_warnings(obj, obj)
 
     def update_warnings(
@@ -136,7 +139,7 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
         ]
 
     def describe(self, out: Description, obj: discovery.EndpointSlice, related: Sequence[ApiObject]) -> None:
-        """Writes the output of `describe`. It needs no `related` objects, so none are fetched."""
+        """Writes the output of the command `describe` to `out`."""
         out.metadata(obj.metadata)
         out.field("AddressType", obj.addressType)
         if obj.ports:
@@ -176,7 +179,7 @@ def _is_trivially_valid(endpoint: discovery.Endpoint) -> bool:
         len(addresses) == 1
         and is_plain_ipv4_endpoint(addresses[0])
         and not (endpoint.HasField("hostname") or endpoint.HasField("hints"))
-        and not names.dns_subdomain(endpoint.nodeName)
+        and names.dns_subdomain(endpoint.nodeName) is None
     )
 
 

@@ -4,13 +4,13 @@ In the compiled policy, a peer's selectors are replaced by the id of a *group*: 
 selectors match. This module only defines the groups. `groups.py` keeps track of their members, which are sent
 to the nodes separately, so that a pod's arrival does not change the policy.
 
-A *target* is a group whose members are (address, protocol, port number) instead of only addresses. For
-example, an egress rule for the port named "http" needs one, because that may be 80 in one pod and 8080 in
-another. The rule allows traffic to the members of its `targets`, besides what its peers and ports match.
+Some groups have (address, protocol, port number) triples as members. A compiled rule lists those in its field
+`targets`, and allows traffic to each triple. An egress rule for a named port needs such a group, because the
+port "http" may be 80 in one destination pod and 8080 in another.
 
-Each node's ingress proxy and DNS server can be selected too, as if they were pods in kube-system (SYSTEM)
-with the labels PROXY_LABELS and DNS_LABELS. A `Role` says whether an endpoint is a pod, a proxy or a DNS
-server.
+In Orchestra, the ingress proxy and the DNS server run on every node and are not pods. Selectors match them as
+if they were pods in kube-system (SYSTEM) with the labels PROXY_LABELS and DNS_LABELS: the proxy only as a
+source, and the DNS server only as a destination. A `Role` says which of the three an endpoint is.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -69,8 +69,8 @@ class GroupDefinition:
     scope: PeerSelection
     # The types of endpoint that can be members.
     roles: tuple[Role, ...]
-    # If this is not empty, each member is an address together with the number of one of these named ports.
-    # A `PortName` is a protocol and a port's name.
+    # Named ports, as (protocol, name). If there are any, the members are (address, protocol, port number)
+    # triples: one for each of these ports that a selected endpoint has.
     names: frozenset[PortName] = frozenset()
     # If this is not empty, only addresses within these sorted ranges are members. It is used only with
     # `names`.
@@ -129,6 +129,7 @@ def _compile_rule(
     numbered, names = _ports(ports)
     rule = wire.Rule(any_port=not ports, ports=numbered)
     if not is_egress:
+        # These are ports of the pod that the policy selects, so that pod's node can resolve the names.
         rule.named_ports.extend(
             wire.NamedPort(protocol=protocol, name=name) for protocol, name in sorted(names)
         )
@@ -206,7 +207,7 @@ def _ports(ports: Iterable[networking.NetworkPolicyPort]) -> tuple[list[wire.Por
 def _dns_ports(rule: wire.Rule) -> frozenset[PortName]:
     """Returns the named ports of the DNS server (53/UDP and 53/TCP) that a rule allows by their number."""
     allowed = {each.protocol for each in rule.ports if each.first <= DNS_PORT <= each.last}
-    # DNS_NAMES has, by protocol, the names that CoreDNS's pods give these ports.
+    # DNS_NAMES maps each protocol to the name of its port in CoreDNS: "dns" or "dns-tcp".
     return frozenset(each for each in DNS_NAMES.items() if rule.any_port or each[0] in allowed)
 
 

@@ -3,7 +3,8 @@
 Each node has one table for each IP family, named `orchestra-` plus an id of the node, which does the work of
 kube-proxy. `ruleset.py` calls this module, and then adds elements and chains for each frontend: an address,
 protocol and port that clients connect to. Several nodes may share a machine, so each table skips the traffic
-of the other nodes. In the local cluster of `orchestra up`, these nodes have addresses on loopback.
+of the other nodes. `orchestra up` runs such a local cluster. Each of its nodes is "on loopback": the node's
+IP address is in 127.0.0.0/8.
 
 A `NetworkLayout` has the node's IP address and the names of its devices, and a `FamilyRanges` has the address
 ranges of one IP family. The gateway address is the node's own address in its pod CIDR, and the gateway device
@@ -12,12 +13,12 @@ holds it. A pod device is the node's end of a pod's veth pair.
 The base chains, in the order in which a packet meets them:
 
     hook         type    chain          purpose
-    prerouting   filter  received       drops spoofed packets; drops a refusal (TCP RST) so the client retries
+    prerouting   filter  received       drops spoofed packets, and some refusals (TCP RSTs that answer a SYN)
     prerouting   nat     arriving       DNAT for pods and other machines
     input        filter  tunnelled      accepts VXLAN packets only from nodes
     forward      filter  not_tunnelled  drops VXLAN packets that pods send to nodes
     forward      filter  forwarded      clamps the TCP MSS
-    output       filter  sent           likewise drops a refusal that this machine sends
+    output       filter  sent           drops some refusals that this machine sends
     output       nat     from_host      DNAT for programs of this machine
     postrouting  nat     leaving        SNAT
 
@@ -34,8 +35,8 @@ The index is stored in the packet's priority (its traffic control class) until t
 it.
 
 The rules retry failed TCP connections by relying on the client, which retransmits an unanswered SYN after a
-second. They drop a packet to cause that retransmission, and then pick an endpoint that the client has not
-tried.
+second. They drop the SYN or its refusal to cause that retransmission, and then pick an endpoint that the
+client has not tried.
 
 Source: nft(8). `sleep_rules.py` adds the chains for Services that scale to zero.
 """
@@ -139,7 +140,10 @@ def _each_service_range(family: FamilyRanges, rule: str) -> str:
 
 
 def _sets(layout: NetworkLayout, family: FamilyRanges) -> str:
-    """Declares the sets and maps."""
+    """Declares the sets and maps, except for the set `nodes`, which `tunnel_guard` declares.
+
+    The "address pool" has the IPs that Orchestra itself assigns to LoadBalancer Services.
+    """
     ip = family_keyword(family.version)
     address = f"ipv{family.version}_addr"
     frontend = f"{address} . inet_proto . inet_service"
@@ -177,9 +181,10 @@ def _dnat_chains(layout: NetworkLayout, family: FamilyRanges) -> str:
     from_own_pod = f'iifname "{names.pod_device_prefix}*"'
     has_node_address = layout.address.version == family.version
     is_on_loopback = has_node_address and layout.address.is_loopback
-    # To test whether the machine's firewall lets pods reach the node's DNS server, `routing/firewall.py`
-    # sends a packet from a pod to the unused `firewall_test_address`. DNS queries reach the gateway address
-    # through DNAT, so the test packet gets a DNAT to it too, and the firewall treats both alike.
+    # `routing/firewall.py` tests whether the machine's firewall lets pods reach the node's DNS server. It
+    # sends a packet from a pod to `firewall_test_address`, which nothing else uses. Real DNS queries arrive
+    # at the gateway address by DNAT, and a firewall may treat translated packets differently. So the test
+    # packet is translated to the gateway address too.
     return f"""
     chain arriving {{
         type nat hook prerouting priority -100;
@@ -223,14 +228,15 @@ def _snat_chains(layout: NetworkLayout, family: FamilyRanges) -> str:
 
     A client keeps its own address, unless the reply would then not come back through this node.
 
-    The rule about a held packet covers this case: a Service was scaled to zero, and this node queued a
-    client's packet until a pod had started. Meanwhile, the pod's node took over answering ARP for the load
-    balancer IP, and gets the client's later packets. So this node forwards the queued one there unchanged.
+    One rule in `leaving` is for a packet that was "held". When a client connects to a Service that is scaled
+    to zero, this node queues the packet until a pod has started. By then, the pod's node may have taken over
+    the load balancer IP (it "announces" it by ARP). This node then forwards the packet there without NAT.
     """
     ip = family_keyword(family.version)
     node = layout.address
-    # Skips SNAT when a program on this node connects to one of the node's own node ports. If the packet goes
-    # through the VXLAN tunnel, it still needs SNAT, so that the reply takes the tunnel too.
+    # A program on this node that connects to one of the node's own node ports needs no SNAT: its source
+    # address is the node's already. The exception is a packet that leaves through the VXLAN tunnel. That one
+    # gets the gateway address as its source, so that the reply comes back through the tunnel too.
     from_node_to_itself = (
         f'{ip} saddr {node} ct original {ip} daddr {node} oifname != "{layout.names.tunnel_device}" return'
     )
@@ -279,8 +285,8 @@ def _filter_chains(layout: NetworkLayout, family: FamilyRanges) -> str:
     # The /24 on loopback that has the nodes of `orchestra up`, or None if this node is not one of them.
     loopback_nodes = layout.loopback_nodes
     except_nodes = _if(loopback_nodes is not None, f"ip daddr != {loopback_nodes}")
-    # In a pod, 127.0.0.1 is the pod itself. So an API server on 127.0.0.1 also listens on LOCAL_API_HOST,
-    # another loopback address, which pods route to their node.
+    # Pods cannot reach an API server at 127.0.0.1, which in a pod is the pod itself. So such a server also
+    # listens on LOCAL_API_HOST, a fixed loopback address for which each pod has a route to its node.
     to_local_api_server = f"ip daddr {LOCAL_API_HOST} ip daddr . meta l4proto . th dport @masters"
     drop_from_other_machines = (
         f'oifname "{names.pod_device_prefix}*" iifname != "{POD_DEVICE_PREFIX}*" '
@@ -328,11 +334,12 @@ def _retry_chains(layout: NetworkLayout, family: FamilyRanges, with_timeouts: bo
         f"meta l4proto 6 add @waiting {{ {client} limit rate 1/hour burst {times} packets }} drop"
         for times in (1, 2)
     )
-    # A timeout policy does not follow later changes of the sysctls, so it has to set close_wait too. That is
-    # how long the kernel tracks a connection that only one peer has closed; the value is kube-proxy's.
+    # The timeouts are in seconds. A connection with its own timeout policy ignores the sysctl for close_wait
+    # (only one peer has closed), so the policy sets that too, to the value that kube-proxy uses.
     timeouts = f"syn_sent: 1, close_wait: {CLOSE_WAIT_SECONDS}"
-    # A client may connect to a new node port before this node has its rules, and the kernel then refuses the
-    # connection. Dropping that RST once makes the client retry. 30000-32767 is the default node port range.
+    # A client may connect to a new Service's node port before this node has received that Service. Nothing
+    # listens there, so the kernel answers with an RST. Dropping the first one makes the client retry a second
+    # later. 30000-32767 is the default node port range.
     from_unknown_node_port = f"{ip} saddr {layout.address} tcp sport 30000-32767 {drop_once}"
     return f"""
     {_if(with_timeouts, f"ct timeout unanswered {{ protocol tcp; policy = {{ {timeouts} }}; }}")}
@@ -365,6 +372,7 @@ def _retry_chains(layout: NetworkLayout, family: FamilyRanges, with_timeouts: bo
 def tunnel_guard(layout: NetworkLayout) -> str:
     """Returns the rules that let only nodes send packets into the tunnel, as VXLAN has no authentication."""
     version = layout.address.version
+    # Each node receives at its own VXLAN network identifier, which is derived from its first pod CIDR.
     vni = vni_of(layout.families[0].node_cidr)
     return f"""table {family_keyword(version)} {layout.names.table} {{
     # The addresses of all nodes of the cluster.

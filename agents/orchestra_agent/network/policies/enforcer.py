@@ -1,10 +1,12 @@
-"""Enforces NetworkPolicies on a node: keeps an nftables table in line with the node's policies and pods.
+"""Enforces NetworkPolicies on a node: updates an nftables table as the node's policies and pods change.
 
-The enforcer is part of the agent, the daemon on each node. `loader.py` creates it, and passes it the pods and
-the updates from the master (a control plane server). The enforcer also repairs the table after another
-program has changed it, ends the connections that a change forbids, and reports dropped packets in Events.
-`table.py` explains the table. The *model* is the agent's in-memory copy of the table's content. A table is
-never rebuilt in place: a new one with a random name is filled beside it, so the kernel may have several.
+The enforcer is part of the node agent (the kubelet). `loader.py` creates it, and passes it the pods and the
+updates from the master (a control plane server). The enforcer also repairs the table after another program
+has changed it, ends the connections that a change forbids, and reports dropped packets in Events.
+
+`table.py` explains the table. The *model* is the agent's in-memory copy of the table's content. Ordinary
+changes update the table in place. To rebuild it, the enforcer fills a new table with a random name, and then
+deletes the old one. So the kernel may have several tables for a while.
 
 A *group* is the addresses of the pods that a rule's selector matches, as resolved by the master. A pod's
 *number* is the offset of its address in the node's pod CIDR. The *layout* has the address ranges (`families`)
@@ -53,6 +55,8 @@ _READ_DROPS_S: Final = 2.0
 _SEARCH_WAIT_S = 0.2
 _SEARCH_REST_S = 1.0
 _SEARCH_REST_FACTOR = 10
+# `nftables.has_rules` takes an IP version, or this number for a table of the family `inet` (IPv4 and IPv6).
+_INET: Final = 0
 # The pause after repairing the table, so that a program that undoes each write cannot keep the agent busy.
 _REPAIR_PAUSE_S = 0.02
 
@@ -61,9 +65,9 @@ class Enforcer:
     """The policies of one node. One transaction runs at a time, with all changes since the previous one.
 
     `inherited` names the tables from before the agent's restart. They may be newer than the policies on disk,
-    so they stay in force until a master has sent the current policies. `save` takes a function that encodes
-    the policies to persist, `record` records an Event about a pod, and `changed` is called when `error` has
-    changed.
+    so they stay in force until a master has sent the current policies. `save(encode)` writes the bytes that
+    `encode()` returns to disk, for `restore`. `record` records an Event about a pod, and `changed` is called
+    when `error` has changed.
     """
 
     def __init__(
@@ -79,6 +83,7 @@ class Enforcer:
         self._changed = changed
         # The node's policies and groups. Its `version` counts the changes of policies, but not of groups.
         self._catalog = PolicyCatalog()
+        # The node's pods, each with the policies that select it.
         self.pods = SelectedPods(self._catalog)
         # Why the last transaction failed; "" if it succeeded.
         self.error = ""
@@ -89,7 +94,7 @@ class Enforcer:
         # agent's model of it, in which case the next `sync` builds a new table.
         self._installer: TableInstaller | None = None
         # Whether the inherited tables suffice for now, so that `sync` writes nothing. That ends when a master
-        # has sent the policies, when a pod starts that a policy selects, or when the tables are damaged.
+        # has sent the policies, a pod starts that a policy selects, or another program changes those tables.
         self._relies_on_inherited = bool(inherited)
         # False from `restore` until a master has sent a snapshot of the policies.
         self._is_current = True
@@ -112,11 +117,11 @@ class Enforcer:
         self._wake = asyncio.Event()
         self._is_narrowed = asyncio.Event()
         self._has_unsaved_groups = asyncio.Event()
-        self._isolates = asyncio.Event()
+        self._may_drop_packets = asyncio.Event()
         self._wake.set()
 
     def restore(self, stored: bytes) -> None:
-        """Loads the policies that were saved before the agent's restart."""
+        """Loads the policies that were saved before the agent's restart, in the format of master updates."""
         self._catalog.apply(wire.Orders.FromString(stored).orders)
         self._is_current = False
 
@@ -140,8 +145,8 @@ class Enforcer:
     def set_pod(self, pod: core.Pod, number: int | None) -> None:
         """Adds or replaces a pod that has no `hostNetwork`.
 
-        `number` is None until the pod has an address. It is 0 if the pod has no address of its own because it
-        was started in the node's network namespace. No policy can be enforced for such a pod.
+        `number` is None until the pod has an address. It is 0 if the pod shares the node's network namespace
+        even without `hostNetwork`, as on a node without a pod network. No policy can be enforced for it then.
         """
         had_number = self.pods.has_number(pod.metadata.uid)
         affects_table = self.pods.set_pod(pod, number)
@@ -150,7 +155,8 @@ class Enforcer:
 
     def remove_pod(self, uid: str) -> None:
         """Forgets a pod whose processes have ended."""
-        if self.pods.remove_pod(uid):
+        was_selected = self.pods.remove_pod(uid)
+        if was_selected:
             self._schedule_update(may_narrow=False)
 
     def _schedule_update(self, *, may_narrow: bool = True) -> None:
@@ -225,7 +231,7 @@ class Enforcer:
         return ""
 
     async def _update(self, current: TableInstaller, *, everything: bool) -> None:
-        """Writes the changes to the table. `everything` includes the groups that have not changed."""
+        """Writes the changes to the table. With `everything`, it writes all groups, not only changed ones."""
         may_narrow = self._may_narrow
         self._has_changes = False
         self._may_narrow = False
@@ -236,9 +242,9 @@ class Enforcer:
             raise
         if is_narrowed and may_narrow:
             self._is_narrowed.set()
-        # Only a table that isolates a pod can drop packets.
+        # `isolates` is whether the table restricts the traffic of any pod.
         if current.model.isolates:
-            self._isolates.set()
+            self._may_drop_packets.set()
 
     async def _rebuild(self, layout: NetworkLayout, sets: SetsConnection) -> None:
         """Builds a new table beside the old ones, unless the node has no policies."""
@@ -306,7 +312,8 @@ class Enforcer:
                             netlink.NETFILTER,
                             nftables.NOTIFICATION_GROUP,
                             self._notified,
-                            # Unless the agent runs as root, the table is in a separate network namespace.
+                            # The socket must be in the table's network namespace. An agent that is not root
+                            # keeps the pod network, and so the table, outside the machine's own namespace.
                             make_socket=netns.pod_network_socket,
                         )
                     )
@@ -362,8 +369,7 @@ class Enforcer:
             return False
         if self._was_modified:
             return True
-        # The first argument selects the nftables family: 4 for `ip`, 6 for `ip6`, and 0 for `inet`.
-        return needs_check and not all(nftables.has_rules(0, name, MAIN_CHAIN) for name in names)
+        return needs_check and not all(nftables.has_rules(_INET, name, MAIN_CHAIN) for name in names)
 
     async def _end_forbidden_connections(self) -> None:
         while await self._is_narrowed.wait():
@@ -387,12 +393,12 @@ class Enforcer:
 
     async def _report_drops(self) -> None:
         aggregator = DropAggregator()
-        while await self._isolates.wait():
+        while await self._may_drop_packets.wait():
             await asyncio.sleep(_READ_DROPS_S)
             async with self._working:
                 current = self._installer
                 if current is None or not current.model.isolates:
-                    self._isolates.clear()
+                    self._may_drop_packets.clear()
                     # Discard the unreported drops, which would otherwise be attributed to a later policy.
                     aggregator = DropAggregator()
                     continue
@@ -409,16 +415,17 @@ class Enforcer:
                 for device, drop, packets in drops:
                     if device in uid_by_device:
                         aggregator.add(uid_by_device[device], drop, packets)
-            # A `drop` is (direction, peer, protocol, port). The aggregator limits how often each is reported.
+            # A `drop` describes dropped packets by (direction, peer, protocol, port). `due` yields the drops
+            # that its rate limits allow to be reported now, and forgets the pods that are not in `pods`.
             for uid, drop, packets in aggregator.due(pods, time.monotonic()):
                 entry, pod_policies = pods[uid]
                 # The names of the policies that restrict the pod's traffic in that direction.
                 if policies := pod_policies.isolating_names(drop.direction):
                     message = drop_message(*drop, policies)
-                    # The Event names no container, and its count is the number of packets.
-                    self._record(
-                        entry.pod, RecordEvent("Warning", POLICY_DROPPED_REASON, message, "", packets)
+                    event = RecordEvent(
+                        "Warning", POLICY_DROPPED_REASON, message, container="", times=packets
                     )
+                    self._record(entry.pod, event)
 
     async def _save_groups(self) -> None:
         while await self._has_unsaved_groups.wait():

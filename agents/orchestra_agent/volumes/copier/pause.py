@@ -2,8 +2,9 @@
 
 It uses the cgroup freezer (`volumes/freezer.py`), through each container's *freezer file*: `freezer.state` in
 cgroup v1, or `cgroup.freeze` in v2. A container without a usable freezer gets SIGSTOP instead, which its
-programs can notice. Its processes are then found by their *tag*, a number that identifies the container. The
-tag is stored in the resource limit RLIMIT_LOCKS, which Linux ignores but passes on to child processes.
+programs can notice. Its processes are then found by their *tag*, a number that identifies the container.
+Orchestra sets it as the container's RLIMIT_LOCKS. Linux does not enforce that limit, but every child process
+inherits it.
 
 The *copier*, the process that copies the volume, calls `paused`, which runs this module as a separate helper
 process. So the containers are resumed even if the copier dies or hangs on the network. The helper prints a
@@ -37,7 +38,7 @@ _ATTEMPT_TIMEOUTS_S: Final = (0.1, 0.1, 0.5, 2.0, 5.0)
 def paused(pids: Sequence[int], lock: Path, seconds: float = PAUSE_S_MAX) -> Iterator[None]:
     """Keeps containers stopped during a `with` block, but for no longer than `seconds`.
 
-    `pids` has one process of each container. `lock` is the node's lock file, which serializes pauses.
+    `pids` has one process of each container. `lock` is a file that all pauses on this node lock in turn.
     Raises: OrchestraError if the containers did not stay paused for the whole block.
     """
     if not pids:
@@ -52,7 +53,7 @@ def paused(pids: Sequence[int], lock: Path, seconds: float = PAUSE_S_MAX) -> Ite
                 raise OrchestraError("the processes of the volume's pods do not pause")
             yield
     finally:
-        # If the helper was killed, it has left containers frozen.
+        # If the helper was killed, it has left containers frozen. The lock file lists them.
         freezer.thaw_abandoned(lock)
     if process.returncode:
         raise OrchestraError(
@@ -85,8 +86,8 @@ def _signal(pid: int, number: int) -> None:
 def _stop(tags: set[int], seconds: float, undo: contextlib.ExitStack) -> bool:
     """Stops all processes with one of these tags by SIGSTOP, and returns whether that succeeded in time.
 
-    Closing `undo` resumes only the processes that were stopped here; others stay stopped. A parent is stopped
-    before its children and resumed after them, so that wait(2) never reports their stop to it.
+    Closing `undo` resumes them, except those that were stopped before this call. A parent is stopped before
+    its children and resumed after them, so that wait(2) never reports their stop to it.
     """
     deadline = time.monotonic() + seconds
     stopped: set[int] = set()
@@ -127,14 +128,14 @@ def _main(lock: str, seconds: str, *pids: str) -> int:
     """The helper process. Returns its exit code."""
     # Terminating the helper would leave the containers paused.
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    # Pauses are serialized, because the first of two overlapping pauses to end would resume a shared pod.
+    # Only one pause runs at a time. If two paused the same container, the first to end would resume it early.
     lock_fd = os.open(lock, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
     fcntl.flock(lock_fd, fcntl.LOCK_EX)
     # The lock file lists the containers that a killed helper may have left frozen.
     freezer.thaw(Path(lock).read_text().splitlines())
     freezer_file_by_pid = {int(pid): freezer.freezer_file_of(int(pid)) for pid in pids}
     freezer_files = list(filter(None, freezer_file_by_pid.values()))
-    # The tags of the containers that have no usable freezer.
+    # The tags of the containers that have no usable freezer, for which `freezer_file_of` has returned "".
     tags = {tag for pid, tag in process_tags.tagged_processes() if freezer_file_by_pid.get(pid) == ""}
     # Errors are ignored, because it must be possible to copy a volume off a full disk.
     with contextlib.suppress(OSError):

@@ -51,10 +51,10 @@ _TRIES_MAX = 1000
 def limit_folder(folder: Path, size: int) -> bool:
     """Limits a folder to `size` bytes, and returns whether it could.
 
-    It returns False if the file system, the kernel or the agent's privileges allow no project quota.
+    It returns False if the file system or the kernel has no project quotas, or this process may not set them.
     Raises: OSError, VolumeFailure.
     """
-    # Only the host's real root may set quotas, and not a process that is root only in a user namespace.
+    # Root in a user namespace may not set quotas. `host_uid` returns 0 only for the machine's real root.
     if user_ids.host_uid() != 0:
         return False
     fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -64,8 +64,8 @@ def limit_folder(folder: Path, size: int) -> bool:
         _, _, project, _ = _attributes(fd)
         if project < _FIRST_PROJECT:
             project = _unused_project(fd, zlib.crc32(os.fsencode(folder)))
-            # A moved or restored volume has files already. `walk` yields each path with its status, and a
-            # directory after its entries. So the folder gets the id last, and an interrupted walk is redone.
+            # A moved or restored volume has files already. `walk` yields (path, stat result) bottom up, so
+            # `folder` itself gets the id last. After an interruption it has none, and the next call retries.
             for path, found in walk(folder):
                 _set_project(path, project, _INHERITS if stat.S_ISDIR(found.st_mode) else 0)
         blocks = -(-size // _BLOCK_BYTES)

@@ -26,15 +26,16 @@ _Encode: TypeAlias = Callable[[Any], bytes]
 
 
 class V2ProtobufWriter(V2JsonWriter):
-    """Writes the document in parts, as fields of the messages Document, Paths and Definitions.
+    """Encodes the document in parts that are cached separately, such as the paths of one custom kind.
 
-    A part has either paths or definitions, and can be cached separately. Its `members` are (name, JSON value)
-    pairs, with None wherever the caller may pause. `is_first` marks the first part with paths, and the first
-    with definitions. That matters only to the base class, because JSON needs commas between the parts.
+    A part is some of the entries of the document's `paths`, or of its `definitions`. The argument `members`
+    has these entries as (name, JSON value) pairs, with None wherever the caller may pause. `is_first` is
+    unused here: the base class needs it to put commas between the parts.
     """
 
     def definitions(self) -> Definitions:
-        """Returns a new collector for the schemas that a part's paths refer to."""
+        """Returns an object that records which schemas the paths refer to, and produces their definitions."""
+        # `major` is the OpenAPI version. `encode` is applied to the schemas of custom kinds.
         return Definitions(major=2, encode=_schema_in_steps)
 
     def encode_paths(self, members: Members, is_first: bool) -> Iterator[bytes]:
@@ -99,16 +100,18 @@ def _named_entries(encode: _Encode) -> _Encode:
     return lambda values: b"".join([_field(1, _named(name, encode(each))) for name, each in values.items()])
 
 
-def _object_encoder(fields: Mapping[str, _Encode], extensions: int) -> _Encode:
+def _object_encoder(fields: Mapping[str, _Encode], extensions_field: int) -> _Encode:
     """Returns the encoder for a JSON object whose keys are in `fields`.
 
-    `extensions` is the number of the field for vendor extensions, which are the keys that begin with "x-".
+    The keys that begin with "x-" (vendor extensions) go into the field with the number `extensions_field`.
     """
 
     def encode(value: Json) -> bytes:
         return b"".join(
             [
-                _field(extensions, _named(key, _any(inner))) if key.startswith("x-") else fields[key](inner)
+                _field(extensions_field, _named(key, _any(inner)))
+                if key.startswith("x-")
+                else fields[key](inner)
                 for key, inner in value.items()
             ]
         )
@@ -122,7 +125,10 @@ def _schema(value: Json | bytes) -> bytes:
 
 
 def _schema_in_steps(value: Json) -> Steps:
-    """Encodes a schema whose nested schemas are already encoded. Yields for a pause within long lists."""
+    """Encodes one level of a Schema, and yields for a pause within long lists.
+
+    The caller works bottom up, so the schemas nested in `value` are protobuf bytes already.
+    """
     parts = []
     for key, inner in value.items():
         if key not in ("enum", "required", "properties"):
@@ -171,7 +177,7 @@ _SCHEMA: Final = _object_encoder(
         "items": _message_field(23, _message_field(1, _schema)),
         "properties": _message_field(25, _named_entries(_schema)),
     },
-    31,
+    extensions_field=31,
 )
 # The fields of a parameter in the body, and those that query and path parameters have in common.
 _BODY_PARAMETER_FIELDS: Final = {
@@ -188,19 +194,26 @@ _NON_BODY_PARAMETER_FIELDS: Final = {
 }
 # The encoders of the message Parameter, by the value of `in`.
 _PARAMETERS: Final = {
-    "body": _message_field(1, _object_encoder(_BODY_PARAMETER_FIELDS, 6)),
+    "body": _message_field(1, _object_encoder(_BODY_PARAMETER_FIELDS, extensions_field=6)),
     "query": _message_field(
-        2, _message_field(3, _object_encoder({**_NON_BODY_PARAMETER_FIELDS, "type": _string_field(6)}, 23))
+        2,
+        _message_field(
+            3, _object_encoder({**_NON_BODY_PARAMETER_FIELDS, "type": _string_field(6)}, extensions_field=23)
+        ),
     ),
     "path": _message_field(
-        2, _message_field(4, _object_encoder({**_NON_BODY_PARAMETER_FIELDS, "type": _string_field(5)}, 22))
+        2,
+        _message_field(
+            4, _object_encoder({**_NON_BODY_PARAMETER_FIELDS, "type": _string_field(5)}, extensions_field=22)
+        ),
     ),
 }
 _parameter = _message_field(1, lambda value: _PARAMETERS[value["in"]](value))
 _response = _message_field(
     1,
     _object_encoder(
-        {"description": _string_field(1), "schema": _message_field(2, _message_field(1, _schema))}, 5
+        {"description": _string_field(1), "schema": _message_field(2, _message_field(1, _schema))},
+        extensions_field=5,
     ),
 )
 _operation = _object_encoder(
@@ -213,7 +226,7 @@ _operation = _object_encoder(
         "parameters": _repeated_field(8, _parameter),
         "responses": _message_field(9, _named_entries(_response)),
     },
-    13,
+    extensions_field=13,
 )
 _METHODS: Final = {"get": 2, "put": 3, "post": 4, "delete": 5, "patch": 8}
 _path_item = _object_encoder(
@@ -221,5 +234,5 @@ _path_item = _object_encoder(
         "parameters": _repeated_field(9, _parameter),
         **{name: _message_field(index, _operation) for name, index in _METHODS.items()},
     },
-    10,
+    extensions_field=10,
 )

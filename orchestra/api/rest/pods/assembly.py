@@ -1,11 +1,11 @@
 """Adds the REST routes for a pod's log, exec, attach, portforward and proxy, and for a Service's proxy.
 
-`orchestra.api.rest.assembly` calls it when it assembles a master's REST API.
+`orchestra.api.rest.assembly` calls it when it assembles the API server's routes.
 
-The first arguments of a `RestRoute` are the API version, the resource and the kind. The fourth, `message`,
-loads the kind's protobuf class. It is None for routes such as exec, which exchange no API object. `is_stream`
-marks long-running requests, which have no deadline. `with_admission` makes a handler run only if admission
-control allows the request.
+The first arguments of a `RestRoute` are the API version, the resource and the kind. `message` is a function
+that returns the kind's protobuf class, or None for routes such as exec, which exchange no API object.
+`is_stream` marks long-running requests, which have no deadline. `allows_path_suffix` permits paths such as
+`pods/NAME/proxy/index.html`. `with_admission` makes a handler run only if admission control allows it.
 """
 
 from collections.abc import Sequence
@@ -30,7 +30,13 @@ def add_pod_streams(routes: Routes, objects: ObjectStore, pod_streams: PodStream
     log_handlers = {"get": LogHandler(objects, pod_streams).read}
     routes.add(
         RestRoute(
-            "v1", "pods/log", "Pod", lambda: core.Pod, namespaced=True, handlers=log_handlers, is_stream=True
+            "v1",
+            "pods/log",
+            "Pod",
+            message=lambda: core.Pod,
+            namespaced=True,
+            handlers=log_handlers,
+            is_stream=True,
         )
     )
     for name, kind, handler in (
@@ -73,6 +79,6 @@ def add_pod_streams(routes: Routes, objects: ObjectStore, pod_streams: PodStream
 def _require_create(call: RestCall, attributes: Attributes) -> Sequence[Attributes]:
     """Returns what the caller must be authorized for: the request's attributes, with the verb `create`.
 
-    A WebSocket begins with a GET, which must not let a role that may only read run commands.
+    A WebSocket begins with a GET. If `get` were enough, a read-only role could run commands in pods.
     """
     return (attributes._replace(verb="create"),)

@@ -17,7 +17,7 @@ from orchestra.cli.printing.go_template.parsing import Action, Body, Operand, Pa
 from orchestra.cli.printing.go_template.tokens import Scanner, TemplateError
 
 STEPS_MAX: Final = 10_000_000
-# Text counts as steps too, so that the limit on steps also bounds the memory.
+# A string costs one more step for this many characters, so that the limit on steps also bounds the memory.
 _CHARACTERS_PER_STEP: Final = 16
 
 
@@ -48,7 +48,7 @@ class GoTemplate:
         """
         run = _Run(self._named_templates, steps)
         try:
-            run.body(self._body, _Scope(data, ChainMap({"$": data}), 0))
+            run.body(self._body, _Scope(dot=data, variables=ChainMap({"$": data}), depth=0))
         except TemplateError as error:
             raise OrchestraError(
                 f"cannot fill the template at {self._line_and_column(run.offset)}: {error}"
@@ -92,7 +92,7 @@ class _Run:
         self._steps_left = steps
 
     def _count(self, value: Any = None, *, recursive: bool = False) -> None:
-        """Counts one step, more for a long string, and with `recursive` also those of a value's items."""
+        """Counts one step, and more for a long string. `recursive` also counts each nested key and item."""
         self._steps_left -= 1 + (len(value) // _CHARACTERS_PER_STEP if isinstance(value, str) else 0)
         if self._steps_left < 0:
             raise TemplateError("it takes too many steps, or makes too much text")
@@ -133,8 +133,10 @@ class _Run:
                 self._named_templates[action.name], _Scope(value, ChainMap({"$": value}), scope.depth)
             )
         if keyword:
+            # It is `if` or `with`.
             dot = value if value and keyword == "with" else scope.dot
             return self.body(action.body if value else action.otherwise, scope._replace(dot=dot))
+        # An action that assigns to variables, such as `{{$x := 1}}`, prints nothing.
         if not action.pipeline.variables:
             self._write(value)
         return ""
@@ -161,8 +163,7 @@ class _Run:
         return value
 
     def _value(self, operand: Operand, scope: _Scope, arguments: Sequence[Operand] = ()) -> Any:
-        # `kind` is constant, dot, variable, function or pipeline. `fields` are `a` and `b` in
-        # `$x.a.b`.
+        # `kind` is constant, dot, variable, function or pipeline. For `$x.a.b`, `fields` has "a" and "b".
         kind, value, fields = operand
         if kind == "function":
             value = self._call(value, arguments, scope)

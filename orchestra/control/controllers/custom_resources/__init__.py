@@ -1,5 +1,6 @@
 """The controllers of CustomResourceDefinitions.
 
-The module `definitions` has both controllers. One sets a definition's conditions NamesAccepted and
-Established, as computed by the module `plans`. The other deletes the custom objects of a deleted definition.
+The module `definitions` has two controllers. One sets the conditions NamesAccepted and Established of each
+CustomResourceDefinition. The other deletes the custom objects of a deleted one. The module `plans` has the
+pure functions that compute those conditions.
 """

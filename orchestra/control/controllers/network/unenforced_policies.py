@@ -1,8 +1,9 @@
 """Records warnings about NetworkPolicies that are not enforced for a running pod.
 
-A node's agent reports in the Node condition PoliciesEnforced when it cannot enforce policies, and
-`why_no_policies` returns the reason from there, or "". This controller finds the pods that a policy selects
-and that already run on such a node, and records a Warning event on both the pod and the policy.
+When a node agent (the kubelet) cannot enforce policies, it reports that in PoliciesEnforced, a Node condition
+of Orchestra's own. `why_no_policies(node)` returns that explanation, or "" if the node enforces policies.
+This controller finds the pods that a policy selects and that already run on such a node, and records a
+Warning event on both the pod and the policy.
 """
 
 import asyncio
@@ -43,15 +44,15 @@ class UnenforcedPoliciesReconciler:
         self._policy_index = PolicySelections()
         # The ready nodes that cannot enforce policies, each with the reason.
         self._unenforcing_nodes: dict[str, str] = {}
-        # By node name: the monotonic time at which its warnings are repeated, and the uids of the pods and
-        # policies that have had a warning since the last repetition.
+        # By node name: (a monotonic time, the uids of the pods and policies that have had a warning). At that
+        # time the set is emptied, so that the warnings are repeated.
         self._warned: dict[str, tuple[int, set[str]]] = {}
         self._nodes.subscribe(self._node_changed)
         self._policies.subscribe(self._policy_changed)
         self._pods.subscribe(self._pod_changed)
 
     def all_keys(self) -> list[str]:
-        """Returns the names of the nodes that cannot enforce policies, if the cluster has any policy."""
+        """Returns the keys to reconcile at startup."""
         return list(self._unenforcing_nodes) if self._policies else []
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
@@ -93,7 +94,7 @@ class UnenforcedPoliciesReconciler:
         if not warned:
             return DONE
         self._warned[key] = repeat_ns, warned
-        # The cooldown limits the node to one reconcile a second, however often its pods change.
+        # Run again at `repeat_ns`. Changes of pods may queue the node earlier, but at most once a second.
         return requeue_at(repeat_ns, now_ns, cooldown_ns=NS_PER_SECOND)
 
     def _warn(self, pod: core.Pod, why: str, warned: set[str]) -> None:

@@ -2,8 +2,9 @@
 
 Start with `plans`, which decides the next step of each workload. `controller` carries out these steps, and
 `idle_surveys` asks the nodes how long Services have been idle. These three modules are imported only when the
-cluster has a workload that opts in. `service_use` receives the reports that a Service is being used.
+cluster has a workload that opts in. Through `service_use`, the nodes and the API server tell the controller
+that a client is connecting to a Service.
 
-The index of such workloads is in `network/sleeping_workloads.py`, because the EndpointSlice controller needs
-it too.
+The index of the workloads that opt in is in `network/sleeping_workloads.py`, because the EndpointSlice
+controller needs it too.
 """

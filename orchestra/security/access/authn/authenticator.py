@@ -3,7 +3,8 @@
 `filters/gate.py` calls it for each new caller. A valid signature is not enough for a user or a node: the
 store must also have a `Credential` record with the certificate's public key. So revoking that record takes
 effect at once, without waiting for a certificate to expire. A "stored token" is a token whose hash is in such
-a record, unlike a ServiceAccount's signed token. `CredentialCache` has the records, `by_id` and `by_key`.
+a record, unlike a ServiceAccount's signed token. `CredentialCache` indexes the records by their ID (`by_id`)
+and by their public key (`by_key`).
 
 A master is a control plane server, and a local caller is root or the master's own Unix user on its machine,
 outside of pods. An authority is one of the cluster's certificate authorities. After a rotation, the old
@@ -51,8 +52,9 @@ _NOT_THE_OWNER: Final = (
     "only root and the master's own user, outside of pods, may call without credentials: "
     f"{_HOW_TO_GET_CREDENTIALS}"
 )
-# A master that is not root cannot see which of root's processes owns a TCP connection. So it refuses root if
-# any pod or node agent on the machine runs as root too.
+# A master that is not root cannot see which of root's processes has opened a TCP connection. It could be a
+# pod, or a node agent (the kubelet) that relays a remote client. So if any of those runs as root on the
+# machine, such a master requires credentials from root too.
 _NOT_ROOT_HINT: Final = " (this master is not root, so it cannot tell root from root's pods and agents)"
 
 
@@ -69,18 +71,18 @@ class Identity(NamedTuple):
 
 
 class UnknownCredential(Unauthorized):
-    """The credential is not in the caches. They may be stale, so a retry after they catch up can succeed."""
+    """The credential is not in this master's caches. They may be stale, so a later retry can succeed."""
 
 
 class RetiredToken(Unauthorized):
-    """A ServiceAccount token that was signed before the authority was rotated. Its pod has a newer token."""
+    """A ServiceAccount token that was signed with the key of a retired authority."""
 
 
 class Authenticator:
     """Authenticates callers.
 
-    Before `attach`, it recognizes only masters and local callers. That is needed because the port for other
-    masters opens before the store does.
+    Before `attach`, it recognizes only masters and local callers. That is needed because masters must connect
+    to each other before the store can open. Without `trusts_local`, local callers need credentials too.
     """
 
     def __init__(self, keys: MasterKeys, *, trusts_local: bool) -> None:
@@ -102,6 +104,10 @@ class Authenticator:
         if self._attached is None:
             raise Unavailable("this master is starting: call again", retry_after_ms=100, not_done=True)
         return self._attached
+
+    @property
+    def _credential_cache(self) -> CredentialCache:
+        return self.caches[0]
 
     async def identify(self, context: Context, token: str) -> Identity:
         """Authenticates a call, without checking for expiry. Raises: Unauthorized, Unavailable."""
@@ -138,14 +144,14 @@ class Authenticator:
 
     def check_expiry(self, identity: Identity) -> None:
         """Raises Unauthorized, with advice on how to get a new credential, if the credential has expired."""
-        if not 0 < identity.expires_seconds <= self.caches[0].now_seconds():
+        if not 0 < identity.expires_seconds <= self._credential_cache.now_seconds():
             return
         when = f"{datetime.fromtimestamp(identity.expires_seconds, UTC):%Y-%m-%d %H:%M:%S} UTC"
         name = identity.user.name
         # Only the users of join tokens lack the group system:authenticated.
         if AUTHENTICATED not in identity.user.groups:
             raise Unauthorized(f"the join token {identity.credential} expired at {when}: {_NEW_TOKEN}")
-        own = self.caches[0].by_id.get(identity.credential)
+        own = self._credential_cache.by_id.get(identity.credential)
         if own is not None and own.HasField("session"):
             raise Unauthorized(f"the session ended at {when}: run `orchestra dashboard` for a new one")
         command = f"user create {name}" if identity.credential else f"create token {name.rpartition(':')[2]}"
@@ -155,10 +161,10 @@ class Authenticator:
 
     def identify_token(self, token: str, audiences: Sequence[str] = ()) -> Identity:
         """Returns the identity behind a stored token or a ServiceAccount's token. Raises: Unauthorized."""
-        # Only a stored token has an ID, which is its public part.
+        # A stored token's text includes the ID of its record. For any other token, `token_id` returns "".
         if not (id_ := token_id(token)):
             return self._identify_service_account(token, audiences)
-        credential = self.caches[0].by_id.get(id_)
+        credential = self._credential_cache.by_id.get(id_)
         if credential is None or not hmac.compare_digest(credential.token_hash, token_hash(token)):
             raise UnknownCredential(f"the token {id_} is wrong or was revoked: {_HOW_TO_GET_CREDENTIALS}")
         # A new session's record has the hash of a one-time code, which is part of a sign-in link. The browser
@@ -179,13 +185,13 @@ class Authenticator:
             raise Unauthorized(f"{error}: {_HOW_TO_GET_CREDENTIALS}") from None
         if self._keys.is_master(subject, authority):
             return Identity(User(subject.name, (SUPERUSERS, AUTHENTICATED)))
-        # The cluster issues certificates that are valid for a TLS server only to masters.
+        # Only masters get certificates that may be used as a TLS server, so this caller is a former master.
         if subject.is_server:
             raise Unauthorized(
                 f'"{subject.name}" is not a master of this cluster any more: start it on an empty directory '
                 "with --join and the string of `orchestra token create --role master`"
             )
-        credential = self.caches[0].by_key.get(subject.public_key)
+        credential = self._credential_cache.by_key.get(subject.public_key)
         if credential is None and subject.name.startswith(model.NODE_PREFIX):
             node = subject.name.removeprefix(model.NODE_PREFIX)
             raise UnknownCredential(
@@ -194,7 +200,7 @@ class Authenticator:
         advice = f"get a new one with `orchestra user create {subject.name}`"
         if credential is None:
             raise UnknownCredential(f'the certificate of "{subject.name}" was revoked: {advice}')
-        # Nodes are exempt, because one that was switched off during a rotation has only its old certificate.
+        # A node may use a retired authority's certificate, since it may have been off during the rotation.
         if credential.type != Credential.NODE and authority not in self._keys.unretired_authority_ids:
             raise Unauthorized(
                 f'the certificate of "{subject.name}" is from a retired authority: revoke it, and {advice}'
@@ -232,7 +238,7 @@ class Authenticator:
             obj = cache.get(claims.namespace, name)
             if obj is None or obj.metadata.uid != uid:
                 raise UnknownCredential(f'the token has ended with its {cache.kind.singular} "{name}"')
-        # `holder` is the id of the credential of the node that has requested the token.
+        # If a node requested the token for one of its pods, `holder` is the ID of that node's Credential.
         if claims.holder and claims.holder not in credential_cache.by_id:
             raise UnknownCredential("the token was revoked together with its pod's node")
         return Identity(_account_user(claims), expires_seconds=claims.expires_seconds, audiences=audiences)

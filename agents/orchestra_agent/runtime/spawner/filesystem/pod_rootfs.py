@@ -1,7 +1,7 @@
 """The pod's part of its containers' root file systems: /etc/hosts, /dev/shm, writable layers in memory.
 
-The spawner, the parent process of all containers, uses it. A container's root is either an image or, if the
-container names none, an overlay of the node's own files.
+The spawner, the parent process of all containers, uses it. In Orchestra, a container need not have an image.
+Its root is then an overlayfs mount that includes the node's own root file system.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 class PodRootfs(Serializable):
     """A tmpfs of one pod at `path`, with these directories:
 
-    names/   the pod's own /etc/hosts and similar files. In an overlay of the node's files, this directory is
-             a layer. In an image, each file is mounted separately.
+    names/   the pod's own /etc/hosts and similar files. A container without an image has this directory as a
+             lower layer of its overlayfs. A container with an image has a mount for each file.
     shm/     the pod's /dev/shm.
     layers/  its containers' writable layers, if overlayfs cannot use the disk's file system for them.
     """
@@ -46,15 +46,15 @@ class PodRootfs(Serializable):
 
     @classmethod
     def empty(cls) -> Self:
-        """Returns an object with default values, into which a handed-over state can be loaded."""
+        """Returns an object with default values, into which serialized state is loaded after an upgrade."""
         return cls("", "")
 
     @classmethod
     def make(cls, node: NodeRootfs, name: str, files: Mapping[str, str]) -> Self:
         """Mounts the pod's tmpfs, and writes its own files there, such as /etc/hosts.
 
-        The mount point is below `node.directory`, the spawner's working directory for all pods. `files` maps
-        the path of each file to its text. Raises: OSError.
+        The mount point is below `node.directory`, where the spawner keeps the files of all pods. `files` maps
+        each file's path in a container to its text. Raises: OSError.
         """
         self = cls(name, f"{node.directory}/pods/{name}")
         os.mkdir(self.path)
@@ -75,7 +75,7 @@ class PodRootfs(Serializable):
         return self
 
     def files_of_images(self) -> dict[str, str]:
-        """Returns the files to mount in an image: the path on the node by the path in the container.
+        """Returns the mounts for a container with an image, as {path in the container: path on the node}.
 
         A pod in the node's network gets copies of the node's host name and /etc/hosts. Raises: OSError.
         """

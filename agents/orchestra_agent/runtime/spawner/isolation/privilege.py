@@ -11,7 +11,7 @@ daemon, like the kubelet). Besides the keys that mirror a securityContext, the d
     is_ambient      whether they become ambient capabilities, so that a user other than root has them too
     is_batch        whether the process gets the scheduling policy SCHED_BATCH
     image_user      the image's USER[:GROUP], which applies where `user` or `group` is None
-    of_image        whether the container's root file system is an image, and not the node's own file system
+    of_image        whether the container has an image (Orchestra can also run a program of the node itself)
     keeps_groups    whether the process keeps the agent's supplementary groups instead of getting its own
     named_groups    whether the process also gets the groups that list its user in /etc/group
     hides_accounts  whether a volume covers the image's /etc/passwd or /etc/group
@@ -49,8 +49,8 @@ def restrict(security: SecuritySettings, seccomp_filter: bytes) -> None:
     mask = security["capabilities"]
     if security["is_batch"]:
         os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
-    # Once this process has the container's user, other processes of that user could read its descriptors
-    # until exec closes them. Clearing the "dumpable" attribute with prctl(2) prevents that.
+    # Between the switch of user and exec, other processes of the container's user could open this process's
+    # file descriptors through /proc. Clearing the "dumpable" attribute with prctl(2) prevents that.
     syscalls.forbid_tracing()
     is_root = os.geteuid() == 0
     # `new_privileges` is allowPrivilegeEscalation.
@@ -63,10 +63,10 @@ def restrict(security: SecuritySettings, seccomp_filter: bytes) -> None:
             # The call returns False for a number beyond the last capability that the kernel knows.
             if not mask >> capability & 1 and not syscalls.drop_from_bounding_set(capability):
                 break
-    # Switching from root to another user clears the capabilities. With no_new_privs, a program could then not
-    # gain its file capabilities (setcap) at exec. `keep_capabilities` (PR_SET_KEEPCAPS) prevents the
-    # clearing. Exec still drops the capabilities of a non-root user, unless they are ambient or the program's
-    # own.
+    # Switching from root to another user clears the capabilities, unless `keep_capabilities`
+    # (PR_SET_KEEPCAPS) is called first. An image's program may have file capabilities (setcap). Under
+    # no_new_privs, it gets them at exec only if the process has them already, so they must survive the
+    # switch. A non-root user still loses all other capabilities at exec, except the ambient ones.
     keeps_capabilities = is_root and security["of_image"]
     if keeps_capabilities:
         syscalls.keep_capabilities()
@@ -108,8 +108,9 @@ def profile_of(security: SecuritySettings | None, data_directory: str) -> bytes:
                 _filters.clear()
             _filters[key] = seccomp.default_filter(os.uname().machine, *key)
         return _filters[key]
-    # Imported late, to keep the spawner small. If Orchestra was upgraded on disk meanwhile, an old spawner
-    # imports the new release's module here. So `compiled` must never move or change its signature.
+    # Imported late, to save the spawner's memory. After an upgrade on disk, a running spawner of the old
+    # release imports the new release's module here. So the function `compiled` must keep its module, its name
+    # and its signature.
     from orchestra_agent.runtime.spawner.seccomp_profiles import compiled
 
     return compiled(f"{data_directory}/{security['seccomp']}")
@@ -165,15 +166,15 @@ def _switch_user(security: SecuritySettings) -> int:
         group, groups = _all_groups(user, security)
     group = os.getegid() if group is None else group
     for fd in (0, 1, 2):
-        # Opening /dev/stderr checks the pipe's permissions. Let that succeed for any user, because a program
-        # may switch to another user by itself.
+        # Opening /dev/stdout or /dev/stderr reopens the pipe, which checks its permissions. Allow all users,
+        # because the container's program may switch to yet another user.
         if stat.S_ISFIFO(os.fstat(fd).st_mode):
             os.fchmod(fd, 0o666)
     try:
         if not security["keeps_groups"]:
             os.setgroups(sorted({group, *groups, *device_groups}))
     except PermissionError:
-        # A user namespace with one id has no other groups, and denies setgroups: see user_namespaces(7).
+        # An unprivileged user namespace that maps only one uid and gid denies setgroups: user_namespaces(7).
         if _read("/proc/self/setgroups") != b"deny\n":
             raise
     try:

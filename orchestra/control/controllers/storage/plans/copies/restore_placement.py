@@ -19,11 +19,11 @@ from orchestra.pb import core, storage
 def new_nodes(
     lost: Sequence[storage.PersistentVolume], nodes: Sequence[core.Node], pods: Sequence[core.Pod]
 ) -> dict[str, str]:
-    """Maps the former node of each lost volume to the node that gets its data, or to "" if none fits.
+    """Maps each node that a lost volume names to the node that gets the restored data, or "" if none fits.
 
     A node that still exists keeps its volumes. The volumes of a deleted node stay together, since a pod may
-    need several of them. They go to the node that has been chosen least often, since pods that were on
-    different nodes may have an anti-affinity.
+    need several of them. They go to the fitting node that occurs least often in the result so far. That
+    keeps pods from different nodes apart, in case they have an anti-affinity.
     """
     existing = {node.metadata.name for node in nodes}
     # The namespaces and names of the lost volumes' claims, by former node.
@@ -45,7 +45,7 @@ def new_nodes(
 
 def _can_run(node: core.Node, pods: Sequence[core.Pod]) -> bool:
     taints = [taint for taint in node.spec.taints if taint.effect != "PreferNoSchedule"]
-    # The spec for `selects_node` leaves out the pod's nodeName, which may still name the deleted node.
+    # The pod's spec is checked without its nodeName, which may still name the deleted node.
     return (
         is_ready(node)
         and not node.spec.unschedulable
