@@ -17,9 +17,11 @@ from orchestra.aio.waiting import first_of
 from orchestra.base.addresses import host_and_port
 from orchestra.base.system.portability import IS_LINUX, socket_error_message
 
-# The timeout for probing a master that is in use. A slower master is abandoned if another one is ready.
+# The timeout for probing a master that is in use. After two failed probes, the relay closes its connections
+# to that master, if another one is ready.
 PROBE_TIMEOUT_SECONDS: Final = 3.0
-# The timeout for a probe while choosing a master, and for connecting. On a busy machine all masters are slow.
+# The timeout for connecting, and for a probe while choosing a master. It is long, so that a master is still
+# found when all of them are slow.
 LONG_TIMEOUT_SECONDS: Final = 20.0
 # How long to wait for an election among masters that answer but are not ready.
 _ELECTION_SECONDS: Final = 5.0
@@ -37,9 +39,9 @@ _NOT_READY: Final = "it has no contact with a majority of masters"
 def marked_as_relay() -> Iterator[None]:
     """Makes the masters require credentials on this process's connections, during the block.
 
-    A master normally requires none from a local process of its own Unix user. But any local user can connect
-    through a relay. So the relay sets its soft RLIMIT_LOCKS to 0, which the master reads from /proc as a sign
-    not to trust the process. The limit has no other effect, because Linux does not enforce it.
+    A master normally trusts a client without credentials, if it runs on the same machine as the same Unix
+    user. But any local user can connect through a relay. So the relay sets its soft RLIMIT_LOCKS to 0, which
+    the master reads from /proc as a sign not to trust the process. Linux itself does not enforce that limit.
     """
     if not IS_LINUX:
         yield
@@ -73,7 +75,7 @@ async def relay_bytes(client: socket.socket, first: bytes, master: str) -> None:
         while data := await loop.sock_recv(client, CHUNK_BYTES):
             writer.write(data)
             await writer.drain()
-        # A client that has closed only its sending half still gets the response.
+        # A client that has closed only its sending half still gets the response, so wait until cancelled.
         if not writer.is_closing():
             writer.write_eof()
         await asyncio.Event().wait()
@@ -169,8 +171,8 @@ class MasterRelay:
     async def _choose_master(self, excluded: str = "") -> tuple[str, str]:
         """Probes all masters except `excluded`, and returns an address and a description of the problem.
 
-        If a master is ready, the problem is "". Otherwise the address is that of a master that at least
-        answers, or "".
+        If a master is ready, the result is its address and "". If none is, the address is that of a master
+        whose /readyz has answered "not ready", or "" if there is no such master.
         """
         now = asyncio.get_running_loop().time
         began = now()

@@ -1,4 +1,4 @@
-"""The public Python client: Orchestra's API on asyncio, with the API's own objects and errors.
+"""The public Python client for Orchestra's API, based on asyncio.
 
     import asyncio
     from orchestra.client import Client
@@ -16,8 +16,8 @@ The addresses are those of the cluster's masters (API servers). To reach the pro
 `client.logs`, `client.exec`, `client.attach` and `client.port_forward`. `proxy_request` sends an HTTP request
 to a pod or a Service.
 
-An `Exchange` is a two-way stream to a command, to an attached container or to a port of a pod. It delivers
-chunks of bytes as `Output`. A `CommandResult` has the exit code and the whole output of a finished command.
+An `Exchange` is a two-way stream to a command, to an attached container or to a port of a pod. An `Output` is
+one chunk of bytes received from it. A `CommandResult` has a finished command's exit code and whole output.
 
 Objects are the generated messages of `orchestra.pb`, such as `core.Pod` and `apps.Deployment`. A kind is a
 string ("pods", "deploy", "ReplicaSet") or an `orchestra.objects.kinds.Kind`. Calls that fail raise an

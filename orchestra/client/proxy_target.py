@@ -43,6 +43,7 @@ async def keep_awake(client: Client, namespace: str, name: str, stack: AsyncExit
 
     Raises: ApiError.
     """
+    # An annotation on the EndpointSlices marks a Service whose workload can scale to zero.
     if service_may_sleep(await service_slices(client, namespace, name)):
         await stack.enter_async_context(client.use_service(namespace, name))
 
@@ -54,8 +55,8 @@ async def service_endpoint(client: Client, namespace: str, target: Target) -> tu
     random.shuffle(endpoints)
     for name, number in endpoints:
         try:
-            # If the node has mapped the containerPort to a host port, the EndpointSlice lists the host port.
-            # `declared_port` returns the containerPort, which callers need to request a port-forward.
+            # Unlike in Kubernetes, an EndpointSlice may list a host port that the node has assigned to the
+            # pod. A port-forward needs the containerPort, so `declared_port` translates the number back.
             return name, declared_port(await client.get(POD, namespace, name), number)
         except NotFound:
             continue

@@ -4,10 +4,10 @@ The agent (the node daemon, like the kubelet) calls it in `pods/containers` befo
 It also handles subPath and subPathExpr. A `PodDirectory` gives the paths in the pod's directory on the node.
 Volumes with *generated files* are those that the agent writes: configMap, secret, downwardAPI and projected.
 
-The *spawner* is the container runtime's process, and has its own mount namespace. The agent reaches a path P
-in that namespace as `spawner_root + P`. On a node without Linux namespaces `spawner_root` is "", and nothing
-can be mounted. Programs there find each volume through the environment variable VOLUME_<NAME>. That variable
-is set on all nodes, so that one manifest works everywhere.
+The *spawner* is the process that starts containers, and has its own mount namespace. To open a path of that
+namespace, the agent prepends `spawner_root` to it. On a node without Linux namespaces `spawner_root` is "",
+and nothing can be mounted. Programs there find each volume through the environment variable VOLUME_<NAME>.
+That variable is set on all nodes, so that one manifest works everywhere.
 """
 
 import os
@@ -40,7 +40,8 @@ def hidden_volume_warnings(
 ) -> Iterator[str]:
     """Yields a warning for each VOLUME of the image that hides a part of a persistent volume's mount.
 
-    The user expects the files there to persist, but they would be lost with the container.
+    The user expects the files there to persist, but they would be lost with the container. The VOLUME hides
+    nothing if the persistent volume already has files at that path.
     """
     claims = {volume.name for volume in pod.spec.volumes if is_persistent(volume)}
     mounts = {Path("/", mount.mountPath): mount for mount in container.volumeMounts}
@@ -63,9 +64,10 @@ def volume_root(volume: core.Volume, directory: PodDirectory) -> Path:
     if has_generated_files(source) or source.HasField("emptyDir"):
         return directory.volume(volume.name)
     if source.HasField("hostPath"):
-        # A node may keep its pod logs outside /var/log. A hostPath such as /var/log/pods is then redirected
-        # there, so that log shippers still work. The symlink `directory.logs` shows where the logs are.
-        return resolve_host_path(directory.logs, Path(source.hostPath.path))
+        # If the node keeps its pod logs outside /var/log, a hostPath such as /var/log/pods is replaced by the
+        # real log folder, so that log shippers still work. Any other hostPath is returned unchanged.
+        pod_logs_symlink = directory.logs
+        return resolve_host_path(pod_logs_symlink, Path(source.hostPath.path))
     if is_persistent(volume):
         # The pod's directory has a symlink to each volume that outlives the pod.
         return directory.link(volume.name).readlink()
@@ -103,8 +105,8 @@ def mounts_of(
 ) -> list[VolumeMount]:
     """Returns the mounts of one container, and makes missing subPath directories.
 
-    `images` maps the name of each image volume to its directory. `in_image` is whether the container's
-    root file system is an image, and not the node's own.
+    `images` maps the name of each image volume to its directory. `in_image` is False for a container without
+    an image, which Orchestra runs on the node's own files.
     Raises: VolumeFailure, OSError.
     """
     volumes = {volume.name: volume for volume in pod.spec.volumes}
@@ -132,8 +134,7 @@ def mounts_of(
                 follows_host=mount.mountPropagation == "HostToContainer",
                 kind=kind,
                 is_bidirectional=mount.mountPropagation == "Bidirectional",
-                # Whether `read_only` also applies to the mounts below the source. It always does for a
-                # container whose root file system is the node's own.
+                # Whether `read_only` also applies to the mounts below the source.
                 is_recursive=not in_image or mount.recursiveReadOnly in ("Enabled", "IfPossible"),
                 options=tuple(mount.bindMountOptions),
             )
@@ -151,11 +152,12 @@ def _prepare_source(mount: core.VolumeMount, kind: str, root: Path, subpath: str
     if subpath.startswith("/") or ".." in subpath.split("/"):
         raise VolumeFailure(f"subPath {subpath} leads out of the volume")
     if kind == "node":
-        # Fails if containers would see another folder at this path than the agent does.
+        # Fails if `root` is on a disk that is mounted for the agent, but not in the spawner's namespace.
         check_visible(root, spawner_root)
     path_for_agent = str(root) if kind == "node" else f"{spawner_root}{root}"
     if subpath and not os.path.lexists(f"{path_for_agent}/{subpath}"):
-        if not kind:
+        is_image_volume = not kind
+        if is_image_volume:
             raise VolumeFailure(f"the image has no {subpath}")
         try:
             make_subpath(path_for_agent, subpath)

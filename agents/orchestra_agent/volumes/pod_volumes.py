@@ -1,8 +1,8 @@
 """Sets up the volumes of one pod, and updates their files when ConfigMaps and Secrets change.
 
 This runs in the *agent*, the node's daemon (like the kubelet), which gets its objects from the *master*, the
-control plane server. The *spawner* is the node's container runtime, a separate process with its own mount
-namespace. A node *cannot mount* if its spawner has no such namespace.
+control plane server. The *spawner* is the process that starts containers, normally in its own mount
+namespace. On a node without Linux namespaces it has none; such a node *cannot mount* volumes.
 
 The task that runs a pod calls `prepare`, has the spawner mount the `tmpfs_volumes`, and calls `populate`.
 While the pod runs it calls `refresh`, and at the end `close` and `release`.
@@ -53,8 +53,8 @@ log = get_logger("agent.volumes")
 # The back-off of the setup, such as for a missing hostPath. A change of a ConfigMap or Secret ends the wait.
 _RETRY_MS = 250
 _RETRY_MAX_MS = 5_000
-# The back-off of updates while containers run, such as on a full disk. Replaced files are also removed after
-# this delay.
+# The back-off after a failed update of the files, such as on a full disk. After a successful update, the same
+# back-off delays the removal of the replaced files.
 _REWRITE_MS = 1_000
 _REWRITE_MAX_MS = 60_000
 # The mode of the pod's folder for volumes with Secrets, if that is a tmpfs.
@@ -73,8 +73,8 @@ class PodVolumes:
     """The volumes of one pod. Call `refresh` after assigning a new version to `pod`.
 
     `node` has properties of the node, such as its name and IP address. `configs` has the ConfigMaps and
-    Secrets that the master has sent, and `tokens` returns ServiceAccount tokens. `access` has the parts of
-    the agent that are needed for persistent volumes.
+    Secrets that the master has sent, and `tokens` returns ServiceAccount tokens. `access` bundles the agent's
+    node-wide objects for persistent volumes, such as its catalog of them.
 
     `spawner_root` is the path prefix through which the agent sees the spawner's mount namespace. It is "" on
     a node that cannot mount; Secrets are then written to disk.
@@ -101,15 +101,15 @@ class PodVolumes:
         self._node = node
         self._configs = configs
         self._spawner_root = spawner_root
-        # Whether the volumes get exactly the kubelet's modes and sizes. They do not on a node that cannot
-        # mount, or if no container of the pod has an image. (Orchestra lets a container omit its image, and
-        # then runs a program that is installed on the node.)
+        # Whether the volumes' permissions and tmpfs sizes follow the kubelet's rules exactly. They do if the
+        # node can mount, and a container of the pod has an image. (Orchestra lets a container omit its image,
+        # and then runs a program that is installed on the node.)
         self._follows_kubelet_defaults = follows_kubelet_defaults(pod, spawner_root)
         # Set by `refresh` and `close`, and during `prepare` by a change of `_catalog`.
         self._changed = asyncio.Event()
         self._write_lock = asyncio.Lock()
         self._is_populated = False
-        # Whether replaced files wait for their removal, which a later call of `refresh` may have to do.
+        # Whether replaced files are still on disk. If a new `refresh` call takes over, it must remove them.
         self._has_replaced_files = False
         self._closed = False
 
@@ -170,9 +170,9 @@ class PodVolumes:
         for volume in self.pod.spec.volumes:
             source = volume.volumeSource
             if source.HasField("emptyDir") and source.emptyDir.medium == MEMORY:
-                size = memory_limit(
-                    source.emptyDir, self.pod, self._node if self._follows_kubelet_defaults else None
-                )
+                # Passing the node selects the kubelet's rule, which also caps the size at the node's memory.
+                node = self._node if self._follows_kubelet_defaults else None
+                size = memory_limit(source.emptyDir, self.pod, node)
                 found.append((str(self._directory.volume(volume.name)), size))
         if self._spawner_root and self._has_secrets():
             found.append((str(self._directory.secrets), 0))
@@ -199,8 +199,8 @@ class PodVolumes:
 
         With `repeat_on_change`, a successful attempt is repeated if its inputs have changed while it ran.
         """
-        # `complete` means that the master has sent all ConfigMaps and Secrets. Even a pod without volumes may
-        # need some for its environment variables.
+        # A pod without volumes only has to wait for the ConfigMaps and Secrets of its environment variables.
+        # `complete` means that the master has sent all of those that this node needs.
         if not self.pod.spec.volumes and self._configs.complete:
             return not self._closed
         backoff = Backoff(_RETRY_MS, _RETRY_MAX_MS)
@@ -276,7 +276,7 @@ class PodVolumes:
     def _set_kubelet_mode(self, volume: core.Volume) -> None:
         """Gives a volume's root the world-writable mode that the kubelet gives it.
 
-        Programs depend on that mode, for example because `cp -a` copies it.
+        Programs may depend on it: one that copies the volume with `cp -a` gets a directory with that mode.
         """
         root = self._root(volume)
         is_sticky = not volume.volumeSource.HasField("configMap")
@@ -292,7 +292,7 @@ class PodVolumes:
     def _write(self, volume: core.Volume) -> bool:
         """Writes the files of one volume. Returns whether they have changed."""
         files = contents_of(volume.volumeSource, self._sources())
-        # It is -1 if there is no usable fsGroup.
+        # It is -1 if the pod has no fsGroup, or the agent is not allowed to give files to that group.
         group = fs_group(self.pod)
         if is_secret(volume.volumeSource) and not self._spawner_root:
             mode_mask = _OWNER_AND_GROUP if group >= 0 else _OWNER_ONLY
@@ -376,7 +376,7 @@ class PodVolumes:
             except OSError as error:
                 log.warning("cannot unmount a pod's volume", pod=self.pod.metadata.name, why=error)
             # Records that the pod uses no volumes any more.
-            self._catalog.use(self.pod.metadata.uid, set())
+            self._catalog.use(self.pod.metadata.uid, volumes=set())
 
 
 @contextlib.contextmanager

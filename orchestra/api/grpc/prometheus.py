@@ -41,7 +41,8 @@ async def master_metrics(
 
     `objects` reads the API objects, and `info` is what the master reports about itself. A session is the
     long-lived stream between a node's agent and the leading master. `hub` serves these sessions, and is None
-    unless this master leads. `relayed_sessions` is how many of them this master relays to the leading one.
+    unless this master leads. An agent may also connect to another master, which forwards the stream to the
+    leading one. `relayed_sessions` is the number of streams that this master forwards.
     """
     metrics = Metrics()
     for (service, method, code), count in sorted(server.handled.items()):
@@ -84,8 +85,8 @@ async def master_metrics(
 
 def _add_webhooks(metrics: Metrics, objects: ObjectStore) -> None:
     """Adds the metrics of this master's calls to admission webhooks."""
-    # There is a record of call statistics for each webhook, by its configuration's kind and name and its own
-    # name.
+    # Each `record` has the call statistics of one webhook. `kind` and `configuration` are the kind and the
+    # name of the Mutating- or ValidatingWebhookConfiguration that declares it.
     for (kind, configuration, name), record in objects.webhooks.calls.records.items():
         webhook_type = "admit" if kind is MUTATING_WEBHOOK_CONFIGURATION else "validating"
         labels = {"name": name, "configuration": configuration, "type": webhook_type}
@@ -120,8 +121,8 @@ async def _add_object_states(metrics: Metrics, informers: Informers, revision: i
         informer = informers.of(kind)
         await informer.wait_revision(revision)
         if kind is not POD or len(informer) <= POD_SERIES_MAX:
-            # A large cache would block the event loop, so `yield_if_due` pauses every few milliseconds.
-            # `for_response` selects the time budget for API responses, instead of the controllers' budget.
+            # A large cache would block the event loop. `yield_if_due` lets other tasks run once the time that
+            # one event loop iteration may spend on building API responses is used up.
             for obj in informer.iterate_sync():
                 await yield_if_due(for_response=True)
                 yield obj

@@ -6,8 +6,8 @@ request them from the provider. A shape's *record* has its open orders and recen
 unrelated: it is the scheduler's summary of a pod's requests and constraints.
 
 A node that the autoscaler removes goes through *stages*, of which the first is *draining*: its pods are
-evicted. A node is *usable* if it is Ready, and has no `node.kubernetes.io/` taint, such as memory-pressure,
-except that of a cordon. `plan.fill_plan` runs this module, with the cluster's state as `ScalingInput`.
+evicted. A node is *usable* if it is Ready, and has no `node.kubernetes.io/` taint other than `unschedulable`.
+`plan.fill_plan` runs this module, with the cluster's state as `ScalingInput`.
 """
 
 from collections import Counter
@@ -83,10 +83,11 @@ class ScaleUpPlanner:
         schedulable = [node for node in nodes if is_usable(node) and not node.spec.unschedulable]
         schedulable.sort(key=lambda node: node.metadata.creationTimestamp.seconds)
         self._newest[shape.name] = name_of(schedulable[-1]) if schedulable else ""
-        # `record.coming` counts the ordered nodes that are not usable yet. `newcomers` returns those of them
-        # that already have a Node object. They are in `nodes` too, and must not be counted twice.
+        # The ordered nodes that are not usable yet.
         coming = min(record.coming, shape.max_nodes)
-        self._sizes[shape.name] = len(nodes) + max(0, coming - len(record.newcomers(nodes)))
+        # Those of them that already have a Node object are in `nodes` too, and must not be counted twice.
+        registered = record.newcomers(nodes)
+        self._sizes[shape.name] = len(nodes) + max(0, coming - len(registered))
         for _ in range(coming):
             self._add_simulated_node(shape)
             yield
@@ -113,7 +114,7 @@ class ScaleUpPlanner:
             self._failure_reasons.clear()
             self._model.place(pod, node)
             if not is_daemon(pod):
-                # The nodes on which this plan has placed a pod.
+                # A node in `needed` is not removed by this plan's scale-down.
                 self._model.needed.add(node)
             if node in self._ordered:
                 self._plan.triggering_pods.setdefault(self._ordered[node], []).append(pod)
@@ -124,7 +125,7 @@ class ScaleUpPlanner:
             self._model.set_cordon(name, is_cordoned=False)
             if not self._model.rejection_reason(pod, name):
                 self._draining.remove(name)
-                # The value is the new stage and the reason for it. The stage "" cancels the node's removal.
+                # This sets the node's next stage of removal, with a reason. The stage "" cancels the removal.
                 self._plan.stages[name] = "", f"pod {name_of(pod)} needs it"
                 return name
             self._model.set_cordon(name, is_cordoned=True)
@@ -148,8 +149,9 @@ class ScaleUpPlanner:
     def _why_ordering_is_futile(self, shape: NodeShape, pod: core.Pod) -> str:
         """Returns a reason if the shape's newest node is idle, yet rejects a pod that fits a simulated node.
 
-        Real nodes then differ from the simulated nodes, so ordering more would not help. The idle node must
-        not be scaled down: without it this check would pass, and the next plan would order such a node again.
+        Real nodes then differ from the simulated nodes, so ordering more would not help. This method also
+        protects the idle node from scale-down. If it were removed, the next plan would not notice the
+        difference, and would order another useless node.
         """
         model = self._model
         name = self._newest[shape.name]
@@ -210,7 +212,7 @@ def _needs_node(pod: core.Pod) -> bool:
 
 
 def _is_unschedulable(pod: core.Pod) -> bool:
-    """Whether the scheduler has tried the pod, and found no node. Until then it may still preempt others."""
+    """Whether the scheduler has tried the pod, and found no node. Only such a pod causes an order."""
     return any(
         each.type == "PodScheduled" and each.reason == "Unschedulable" for each in pod.status.conditions
     )

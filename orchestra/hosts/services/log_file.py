@@ -1,8 +1,8 @@
 """The log of Orchestra's services on a machine without systemd's journal.
 
-A service is a master (a control plane server) or an agent (the node daemon). Orchestra's own supervisor
-process (`supervisor.py`) runs it, and appends its output to the log, which `orchestra service logs` reads.
-The log is rotated by size, and one older file is kept.
+A service is a master (a control plane server) or an agent (the node daemon). It runs as a child of
+Orchestra's own supervisor process (`supervisor.py`), which appends the child's output to the log. `orchestra
+service logs` reads the log. The log is rotated by size, and one older file is kept.
 """
 
 import contextlib

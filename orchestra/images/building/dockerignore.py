@@ -27,7 +27,7 @@ class DockerIgnore:
 
     def __init__(self, file: Path) -> None:
         self.file = file
-        # The normalized patterns, which every builder reads alike. An exception keeps its `!`.
+        # The patterns, normalized so that all builders interpret them alike. An exception keeps its `!`.
         self.patterns: list[str] = []
         # The regular expression of each pattern, and whether a match means that the path is ignored.
         self._rules: list[tuple[re.Pattern[str], bool]] = []
@@ -44,7 +44,7 @@ class DockerIgnore:
                 self._rules.append((_compiled(path, is_exception=is_exception), not is_exception))
             except (ValueError, re.error) as error:
                 raise BuildError(f"{file}: line {number}: {line!r:.100} is no pattern: {error}") from None
-            # "./" keeps a builder from reading the first character as syntax, or from stripping it.
+            # Without "./", a builder would take `#` for a comment and `!` for an exception, or strip a space.
             if path.startswith(("#", "!", " ")):
                 path = f"./{path}"
             self.patterns.append(f"!{path}" if is_exception else path)
@@ -64,9 +64,11 @@ def _compiled(pattern: str, *, is_exception: bool) -> re.Pattern[str]:
         token = found[0]
         rest = pattern[found.end() :]
         if token.startswith("**"):
-            # `**` normally matches only whole folders. It matches any text at the end of a pattern, and at
-            # the start if only plain text follows, as in `**.key`. Unlike in Docker, `a/**.key` also ignores
-            # `a/b.key`, as its author surely intends. But `!a/**.key` means `!a/**/.key`, as in Docker.
+            # `**` normally matches zero or more whole folders. It matches any text in three cases:
+            # - at the end of a pattern, as in `a/**`;
+            # - at the start, if only plain text follows, as in `**.key`;
+            # - before anything but `/`, unless the pattern is an exception. So `a/**.key` ignores `a/b.key`,
+            #   as its author surely intends. Only this case differs from Docker.
             is_suffix_pattern = not found.start() and not re.search(r"[][*?\\]", rest)
             matches_any_text = not rest or (token == "**" and (is_suffix_pattern or not is_exception))
             parts.append(".*" if matches_any_text else "(?:.*/)?")

@@ -35,7 +35,7 @@ def content_of(obj: Any) -> dict[str, Any]:
 
 
 def encoded_content(document: dict[str, Any]) -> bytes:
-    """Encodes the content of an object's JSON. Raises: BadRequest for a value that JSON cannot represent.
+    """Returns the `content` for a whole custom object. Raises: BadRequest if JSON cannot represent a value.
 
     Numbers are written as Go does: integers of 64 bits are exact, larger ones become floats, and 1.0 is 1.
     """
@@ -69,7 +69,8 @@ def _sorted_json(content: dict[str, Any]) -> str:
     except TypeError:
         # YAML allows keys that are not strings, and these cannot be sorted among strings. An unsorted round
         # trip through JSON turns them into strings.
-        return _dumps(large_json.loads(large_json.encoder()(content)))
+        unsorted_dumps = large_json.encoder()
+        return _dumps(large_json.loads(unsorted_dumps(content)))
 
 
 def _with_go_numbers(value: Any) -> Any:
@@ -82,6 +83,6 @@ def _with_go_numbers(value: Any) -> Any:
     if type(value) is float and value.is_integer() and abs(value) < 1e21:
         from decimal import Decimal
 
-        # Go writes the float's shortest digits and pads them with zeros, which int(value) would not do.
+        # Go writes the float 2.0**64 as 18446744073709552000, whereas int(value) is 18446744073709551616.
         return int(Decimal(repr(value)))
     return value

@@ -25,7 +25,7 @@ class CustomDefinition(KindDefinition):
     needs it. It uses the names in `status.acceptedNames`, or those in the spec until any are accepted.
     """
 
-    # The versions that are served. There may be none.
+    # The versions that have `served: true`. There may be none. The base class calls them forms.
     forms: Sequence[CustomVersion]
     # Every version by its apiVersion, whether it is served or not.
     versions: Mapping[str, CustomVersion]
@@ -45,9 +45,9 @@ class CustomDefinition(KindDefinition):
         if sum(entry.storage for entry in spec.versions) != 1:
             raise BadRequest(f'the CustomResourceDefinition "{self.name}" needs exactly one storage version')
         self._revision = _revision_key(crd)
-        # The object that stands for this custom kind. Revisions with the same names get the same instance.
+        # The kind's names and scope, without a schema. Revisions that agree on these share one instance.
         self.kind = added_kind(spec.group, names.kind, names.plural, namespaced=spec.scope == "Namespaced")
-        # None for the conversion strategy `None`, where converting only changes the apiVersion and prunes.
+        # The conversion webhook, or None if `spec.conversion.strategy` is not Webhook.
         self.webhook: apiextensions.WebhookConversion | None = (
             copy_of(spec.conversion.webhook) if spec.conversion.strategy == "Webhook" else None
         )
@@ -69,9 +69,9 @@ class CustomDefinition(KindDefinition):
     def retire(self) -> None:
         """Breaks the reference cycle of a replaced or deleted definition, so that it is freed promptly.
 
-        A definition and its versions refer to each other, and a master rarely runs the cycle collector. So
-        the definition replaces its versions with copies that refer to it only weakly. A running request that
-        holds an original version still keeps the definition alive.
+        A definition and its versions refer to each other, and a master rarely runs Python's cyclic garbage
+        collector. So the definition replaces its versions with copies that refer to it only weakly. A running
+        request that holds an original version still keeps the definition alive.
         """
         copies = {name: copy.copy(entry) for name, entry in self.versions.items()}
         for entry in copies.values():

@@ -1,7 +1,7 @@
 """Field documentation for object metadata, label selectors and conditions.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself.
+`orchestra explain` and the OpenAPI documents show these texts. The keys are the name of an API type and then
+the name of a field. The field name "" describes the type itself.
 """
 
 from collections.abc import Mapping

@@ -1,7 +1,7 @@
 """Builds the output of `orchestra describe`, in the format of `kubectl describe`.
 
-The command line creates a `Description`, passes it to the `describe` method of the object's kind, and then
-aligns and prints the collected lines. The helpers for Events are also used by `orchestra events`.
+The command line creates a `Description`, has the printer for the object's kind fill it, and then aligns and
+prints the collected lines. The helpers for Events are also used by `orchestra events`.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -97,6 +97,7 @@ class Description:
 
     def conditions(self, rows: Iterable[tuple[str, str, str]]) -> None:
         """Adds a table of conditions, if there are any. Each row is a type, a status and a reason."""
+        # The trailing space is part of kubectl's format.
         cells = [(f"{type_} ", status, reason) for type_, status, reason in rows]
         if cells:
             self.line("Conditions:")

@@ -57,7 +57,7 @@ class CsiDriverStrategy(Strategy[storage.CSIDriver]):
 
     def validate(self, errors: FieldErrors, obj: storage.CSIDriver) -> None:
         spec = obj.spec
-        errors.one_of_if_set("spec", spec, "fsGroupPolicy", _FS_GROUP_POLICIES)
+        errors.one_of_if_set("spec", spec, field="fsGroupPolicy", supported=_FS_GROUP_POLICIES)
         audiences = set[str]()
         for path, request in with_paths("spec.tokenRequests", spec.tokenRequests):
             # `path` is like spec.tokenRequests[0]. `unique` reports an audience that is already in the set,
@@ -73,7 +73,7 @@ class CsiDriverStrategy(Strategy[storage.CSIDriver]):
             check_supported(errors, "spec.volumeLifecycleModes", mode, ("Persistent", "Ephemeral"))
         if spec.HasField("nodeAllocatableUpdatePeriodSeconds"):
             errors.at_least(
-                "spec.nodeAllocatableUpdatePeriodSeconds", spec.nodeAllocatableUpdatePeriodSeconds, 10
+                "spec.nodeAllocatableUpdatePeriodSeconds", spec.nodeAllocatableUpdatePeriodSeconds, minimum=10
             )
 
     def validate_update(self, errors: FieldErrors, new: storage.CSIDriver, old: storage.CSIDriver) -> None:

@@ -1,7 +1,7 @@
 """The API strategy for Lease: its rules for writes, and how it is printed.
 
 A Lease is a lock with a time limit, used for leader election and for heartbeats. The base class in
-`strategy.py` documents each attribute and hook of a strategy, and that module looks up `STRATEGY`.
+`strategy.py` documents each attribute and hook of a strategy. The API server uses the instance `STRATEGY`.
 """
 
 from orchestra.objects import names
@@ -10,7 +10,7 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import coordination
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The texts for `kubectl explain` and OpenAPI, by type and field. The key "" describes the type itself.
 DOCS = {
     "Lease": {
         "": "A lock with a time limit, used for leader election and for heartbeats.",
@@ -43,12 +43,11 @@ class LeaseStrategy(Strategy[coordination.Lease]):
         spec = obj.spec
         if spec.HasField("leaseDurationSeconds") and spec.leaseDurationSeconds <= 0:
             errors.invalid("spec.leaseDurationSeconds", spec.leaseDurationSeconds, "must be greater than 0")
-        errors.at_least("spec.leaseTransitions", spec.leaseTransitions, 0)
+        errors.at_least("spec.leaseTransitions", spec.leaseTransitions, minimum=0)
         if "/" in spec.strategy:
             errors.check("spec.strategy", spec.strategy, names.qualified_name)
         else:
-            # The field `strategy` of `spec` must be unset, or have this value.
-            errors.one_of_if_set("spec", spec, "strategy", ("OldestEmulationVersion",))
+            errors.one_of_if_set("spec", spec, field="strategy", supported=("OldestEmulationVersion",))
         if spec.preferredHolder and not spec.strategy:
             errors.forbidden("spec.preferredHolder", "may only be specified if `strategy` is defined")
 

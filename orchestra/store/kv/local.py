@@ -1,8 +1,8 @@
 """Implements `Store`, the interface of an etcd-like key-value store, on the state machine in this process.
 
 Reads and watches are served from the state machine. Writes go through a `CommandProposer`, which appends them
-to the Raft log and waits until they are applied. A member of the masters' Raft group and the tests'
-`MemoryStore` differ only in their proposer.
+to the Raft log and waits until they are applied. Each control plane server has such a store, and is a
+*member* of one Raft group. Leases, alarms and revisions are those of etcd.
 """
 
 from collections.abc import Awaitable, Callable
@@ -68,12 +68,12 @@ class LocalStore:
 
     @property
     def machine(self) -> KvStateMachine:
-        """The state machine, for reading what `Store` does not offer: leases, alarms and hashes."""
+        """The state machine, for reading what `Store` does not offer, such as the leases and the alarms."""
         return self._machine
 
     @property
     def notified_revision(self) -> int:
-        """The newest revision that watches have been notified of; the machine may be ahead for a moment."""
+        """The newest revision that watches were notified of. It lags `revision` until `applied` is called."""
         return self._watches.revision
 
     @property
@@ -105,8 +105,9 @@ class LocalStore:
         return result
 
     async def put(self, put: Put, command: bytes) -> TxnResult:
-        """Writes one put that the caller has checked and encoded: the fast path of etcd's Put.
+        """Writes one key, with less work than `txn`: the caller has validated `put`, and encoded it.
 
+        `command` is that encoding, which is appended to the Raft log.
         Raises: CommandRefused, StoreUnavailable, NoSpace.
         """
         # The decoded form is a transaction with no comparisons, and with the put as its only operation.
@@ -125,8 +126,8 @@ class LocalStore:
     ) -> HistoryWatch:
         """Watches a range from start_revision on (0: from the next one). Raises: EmptyKey.
 
-        ready: for a reader that does not iterate over the watch. It is called when a batch of events is
-            waiting, which the reader then gets from the watch's `take` method.
+        The caller either iterates over the returned watch, or passes the callback `ready`. That is called
+        when events are waiting, and the caller then fetches them with the watch's `take` method.
         """
         if not key:
             raise EmptyKey

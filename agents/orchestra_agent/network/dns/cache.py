@@ -1,10 +1,10 @@
 """The cluster DNS server's cache of replies from upstream resolvers. `forwarder.py` uses it.
 
 An expired reply stays in the cache as a *stale* answer, which clients get while no resolver answers. Failed
-lookups are cached briefly too. The caller passes in the current time as `now`, in seconds of uptime.
+lookups are cached briefly too. `now` is always the current time, in seconds since the machine booted.
 
-A `DnsAnswer` is the content of a reply: its response `code`, and its sections answer (`records`), authority
-and additional.
+A `DnsAnswer` is a decoded reply. `code` is its RCODE, and `records`, `authority` and `additional` are its
+Answer, Authority and Additional sections.
 
 Source: RFC 2308 for negative answers, RFC 8767 for stale ones, RFC 9520 for failures.
 """
@@ -65,7 +65,7 @@ class AnswerCache:
         return answer
 
     def has_stale(self, question: DnsQuestion, now: float) -> bool:
-        """Returns whether there is a reply, expired or not, that is recent enough to be a stale answer."""
+        """Returns whether a reply is cached that is still valid, or expired less than STALE_MAX_S ago."""
         entry = self._entries.get(question)
         return entry is not None and bool(entry.reply) and now < entry.expires_at + STALE_MAX_S
 

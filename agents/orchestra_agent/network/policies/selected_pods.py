@@ -1,7 +1,8 @@
 """Tracks which NetworkPolicies select each pod of the node, and builds the nftables table's desired state.
 
-`enforcer.py` uses it. The catalog has the policies that the master has sent, and the addresses of their peers
-(the pods that their rules select). Its `version` changes with the policies. This module does no I/O.
+It is used by `enforcer.py` in the node agent, and does no I/O. A `PolicyCatalog` has the policies that the
+master (the control plane) has sent, and the addresses of their peers (the pods that their rules select). Its
+`version` changes with the policies.
 """
 
 from collections.abc import Iterable, Iterator
@@ -18,8 +19,8 @@ class PodPolicyEntry:
     """The policy state of one pod without `hostNetwork`."""
 
     pod: core.Pod
-    # The offset of its address in the node's pod CIDR, or None until it has an address. It is 0 if the node
-    # has started the pod in the node's own network namespace anyway, where no policy can be enforced.
+    # The offset of its address in the node's pod CIDR, or None until it has an address. On a node without a
+    # pod network, even such a pod uses the node's network: the number is then 0, and no policy is enforced.
     number: int | None
     # The policies that select the pod, together with its named ports. None if no policy selects it.
     policies: PodPolicies | None
@@ -39,15 +40,15 @@ class SelectedPods:
         self._entries: dict[str, PodPolicyEntry] = {}
         # The version of the catalog against which the entries were last matched.
         self._version = catalog.version
-        # The cache for `DesiredTableState.ranges`, or None after a change of policies. Each key is the
-        # ipBlocks of one rule, as "FIRST_IP-LAST_IP,...". Its value is the namespace of that rule's policy.
+        # Maps the ipBlocks of each rule, written as "FIRST_IP-LAST_IP,...", to the namespace of the rule's
+        # policy. It is cached for `take_desired_state`, and reset to None when the policies change.
         self._ranges: dict[str, str] | None = None
 
     def set_pod(self, pod: core.Pod, number: int | None) -> bool:
         """Adds or replaces a pod. Returns whether that makes a difference to what is enforced.
 
-        A new `pod` object unpins the pod, because it means that the master has sent the pod again. To change
-        only `number`, the caller passes the same object as before.
+        A pinned pod is unpinned if `pod` is a different Python object than last time, which means that the
+        master has sent the pod again. To change only `number`, the caller passes the same object.
         """
         entry = self._entries.setdefault(pod.metadata.uid, PodPolicyEntry(pod, None, None))
         entry.is_pinned = entry.is_pinned and pod is entry.pod

@@ -49,8 +49,8 @@ def server_arguments(keepalive: Keepalive, request_bytes_max: int, response_byte
         ("grpc.absolute_max_metadata_size", METADATA_BYTES_MAX * 2),
         ("grpc.max_concurrent_streams", STREAMS_PER_CONNECTION_MAX),
         *_keepalive_arguments(keepalive),
-        # gRPC disconnects a client that keeps pinging more often than this. By default, node agents ping at
-        # the server's own interval of one second, so half of it leaves a margin for pings that arrive early.
+        # gRPC disconnects a client whose pings are repeatedly closer together than this. Clients may use the
+        # same keep-alive interval as the server, so half of it leaves a margin for pings that arrive early.
         ("grpc.http2.min_ping_interval_without_data_ms", keepalive.interval_ms // 2),
         ("grpc.http2.max_ping_strikes", 10),
         # Two servers must not share a port by accident.
@@ -62,9 +62,9 @@ def _keepalive_arguments(keepalive: Keepalive) -> Arguments:
     return [
         ("grpc.keepalive_time_ms", keepalive.interval_ms),
         ("grpc.keepalive_timeout_ms", keepalive.timeout_ms),
-        # The timeout of all pings. If it were longer than `keepalive_timeout_ms`, gRPC would wait that long
-        # for the answer to a keep-alive ping too.
+        # gRPC applies this general ping timeout to keep-alive pings too, so it must not exceed the one above.
         ("grpc.http2.ping_timeout_ms", keepalive.timeout_ms),
         ("grpc.keepalive_permit_without_calls", int(keepalive.without_calls)),
+        # 0 means no limit on the number of pings that are sent without data in between.
         ("grpc.http2.max_pings_without_data", 0),
     ]

@@ -1,16 +1,17 @@
 """Describes the REST routes of one version of an API group as OpenAPI paths and operations.
 
 `documents.py` and `serving.py` call `generate_paths`. Operation IDs follow Kubernetes' scheme, such as
-`readAppsV1NamespacedDeploymentStatus`: a verb, the group, the version, and a subject that names the resource.
-`major` is the version of OpenAPI, 2 or 3. The module does no I/O.
+`readAppsV1NamespacedDeploymentStatus`: a verb, the group, the version, and the rest, called the *subject*.
+`major` is the version of OpenAPI, 2 or 3. `Json` is a JSON object as a dict. The module does no I/O.
 
 A `RestRoute` is a resource or a subresource, with a `name` such as `pods` or `pods/log`. Its other fields:
 
-- `handlers` are by verb, and one for ANY_VERB handles all verbs.
-- `message` is None if the bodies are not API objects. Otherwise `type`, a `BodyType`, has their apiVersion,
-  kind and protobuf class.
+- `handlers` maps each verb to its handler. A handler under the key ANY_VERB handles all verbs.
+- `message` is None if the request and response bodies are not API objects, as for `pods/log`.
+- `type` has the apiVersion, kind and protobuf class of the bodies, if they are API objects.
 - `kind_api_version` is set if that apiVersion differs from the path's, as for a Scale.
-- `resource` describes the stored kind, if there is one.
+- `resource` is needed to find a kind's schema. It is None if nothing is stored, as for a TokenReview.
+- `is_custom` is true if a CustomResourceDefinition defines the resource.
 - `is_stream` is true if the requests are long-running.
 - `allows_path_suffix` is true if the path may go on after the subresource, as in `pods/NAME/proxy/a.html`.
 
@@ -137,7 +138,8 @@ def generate_paths(routes: Sequence[RestRoute], definitions: Definitions) -> Ite
                     for verb in path_verbs
                 }
                 shared = [
-                    _parameter(each, each in in_path, definitions.major) for each in (*in_path, "pretty")
+                    _parameter(each, is_in_path=each in in_path, major=definitions.major)
+                    for each in (*in_path, "pretty")
                 ]
                 yield f"/{root_of(route.api_version)}{path}", {**item, "parameters": shared}
 

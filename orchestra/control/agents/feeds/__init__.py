@@ -3,9 +3,11 @@
 This runs on the leader, the control plane server that runs the controllers. A *feed* watches informers or
 other state of the leader, and puts updates into the send queues of the agents that need them.
 
-Start with `dispatcher`, the main feed: it sends pods, Services and EndpointSlices. It also drives the feeds
-for the objects that must reach a node before its pod: `config` (ConfigMaps and Secrets), `policies`
+Start with `dispatcher`, the main feed: it sends pods, Services and EndpointSlices. Before it sends a pod, it
+calls the feeds for the objects that the pod needs: `config` (ConfigMaps and Secrets), `policies`
 (NetworkPolicies) and `volumes`. `drains` and `drain_notifier` let a terminating pod stop once no node routes
-new connections to it. `receipts` gives each agent a digest of its pods' resource versions. If that digest
-still matches when the agent reconnects, the leader does not send it the pods again.
+new connections to it.
+
+`receipts` gives each agent a hash of its pods' resource versions, which the agent presents when it
+reconnects. If the pods still have these versions, the leader does not send them again.
 """

@@ -53,14 +53,15 @@ DISPLACED_RETRY_MS: Final = 10_000
 def refusal_reason(register: agent.Register, *, is_restricted: bool = False) -> str:
     """Returns the reason to refuse a registration, or "" if it is valid.
 
-    `is_restricted` means that the agent has authenticated with a node certificate. It is then refused if it
-    gives its node a label under node-restriction.kubernetes.io, or the label orchestra.dev/proxy. The latter
-    selects the nodes that run the Ingress proxy, and that therefore receive the Ingresses' TLS keys.
+    `is_restricted` means that the agent has authenticated with a node certificate, and so has only a node's
+    rights. It is then refused if it gives its node a label under node-restriction.kubernetes.io, or the label
+    orchestra.dev/proxy. Orchestra runs its built-in ingress proxy on the nodes with that label, so a
+    compromised node could use the label to obtain the Ingresses' TLS keys.
     """
     if is_restricted:
         for key in register.labels:
-            if problem := self_assigned_node_label(key):
-                return problem
+            if label_error := self_assigned_node_label(key):
+                return label_error
     problem = dns_subdomain(register.name)
     if problem:
         return f'the node name "{register.name[:64]}" is not valid: {problem}'
@@ -73,7 +74,8 @@ def refusal_reason(register: agent.Register, *, is_restricted: bool = False) -> 
 def drop_restricted_labels(register: agent.Register) -> dict[str, str]:
     """Removes the labels that a node may not give itself from a registration, and returns them.
 
-    These "restricted" labels are those that Kubernetes forbids a kubelet to set, and orchestra.dev/proxy.
+    These "restricted" labels are orchestra.dev/proxy and all that Kubernetes forbids a kubelet to set, which
+    are more than `refusal_reason` checks.
     """
     dropped = {key: value for key, value in register.labels.items() if is_restricted_node_label(key)}
     for key in dropped:
@@ -171,6 +173,7 @@ def update_node_status(node: core.Node, register: agent.Register) -> bool:
 
 
 def _update_images(node: core.Node, report: agent.ImageReport) -> bool:
+    # `report.largest` has the node's largest container images. The call sorts them and limits their number.
     images = largest_images(report.largest)
     if list(node.status.images) == images:
         return False
@@ -213,11 +216,12 @@ def update_report(node: core.Node, report: agent.NodeReport) -> bool:
 
 
 def data_directory_id(register: agent.Register) -> str:
-    """Returns an id of the agent's data directory and the machine's boot, or "" if the agent sends none.
+    """Returns the id of the agent's data directory, joined with its machine's boot ID, or "" if one is unset.
 
-    A restarted agent has the same id, which entitles it to replace its old session.
+    Only one process can use a data directory at a time. So if a connected agent has the same result, the new
+    agent is its restarted successor, and may replace its session.
     """
-    # `register.home` identifies the data directory.
+    # `register.home` is the id of the data directory.
     boot = register.node_info.bootID
     return f"{register.home}/{boot}" if register.home and boot else ""
 
@@ -227,8 +231,9 @@ def refused_message(
 ) -> agent.MasterMessage:
     """Logs a refusal, and returns the message that refuses the agent, with the time to wait before a retry.
 
-    `taken` means that another agent is connected under this node name, though it may have died unnoticed.
-    `displaced` adds that the other agent is known to be alive, so the refused agent must stop its pods.
+    Both flags are for a node name that another connected agent already uses. With `taken`, that agent may
+    have died unnoticed, and the refused agent only starts no new pods. With `displaced` too, the other agent
+    is certainly alive, and the refused agent stops its pods.
     """
     log.info("agent refused", node=register.name, why=why)
     refused = agent.Refused(reason=why, taken=taken, displaced=displaced)
@@ -251,8 +256,8 @@ def is_node_up_to_date(node: core.Node | None, register: agent.Register) -> bool
 async def write_node(objects: ObjectStore, register: agent.Register) -> str:
     """Creates or updates the agent's Node. Returns "", or the reason why the API rejects it.
 
-    A denial by an admission webhook or policy keeps a new node out, but not a node that exists already. A
-    webhook that fails or times out keeps no node out.
+    If an admission webhook or policy denies the creation of the Node, that is returned as the reason. If it
+    denies an update, that is only logged. A webhook that fails or times out never causes a rejection.
     """
     name = register.name
 

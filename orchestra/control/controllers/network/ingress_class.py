@@ -22,7 +22,7 @@ _BUILT_IN: Final = networking.IngressClass(
 
 
 class IngressClassReconciler:
-    """Creates the class when it is missing. If a user sets its default annotation to "false", that stays."""
+    """Creates the class if it is missing. It never overwrites a user's `is-default-class: "false"`."""
 
     def __init__(self, context: ControllerContext) -> None:
         # `context.objects` reads and writes API objects. The queue uses its `rng` for the jitter of retries.
@@ -47,7 +47,7 @@ class IngressClassReconciler:
         has_other_default = any(
             classes.is_default(each) for each in self._classes.list() if each is not existing
         )
-        # The class is served unless an annotation disables it.
+        # `is_served` is False if the class has the annotation `orchestra.dev/disabled: "true"`.
         if not has_other_default and classes.is_served(wanted):
             wanted.metadata.annotations.setdefault(classes.DEFAULT_ANNOTATION, "true")
         elif classes.is_default(wanted):

@@ -1,8 +1,8 @@
 """Unmounts the spawner's copies of file systems that the node has unmounted.
 
-The spawner, the parent of all containers, has its own mount namespace, with a copy of each of the node's
-mounts. Where the node's mounts are private, as without systemd, `umount` on the node leaves that copy
-mounted. The copy would keep the disk in use, and unsafe to unplug.
+The spawner, the parent process of all containers, has its own mount namespace, with a copy of each of the
+node's mounts. If those have private mount propagation (the default on a node without systemd), `umount` on
+the node leaves the copy mounted. The copy would keep the disk in use, and unsafe to unplug.
 """
 
 from __future__ import annotations
@@ -24,24 +24,23 @@ class StaleMounts:
 
     def __init__(self, poller: Poller) -> None:
         self._poller = poller
-        # A descriptor of /proc/PID/mountinfo of the agent, or -1. It works even after that process has
-        # exited.
+        # A descriptor of the agent's /proc/PID/mountinfo, or -1. It stays readable after the agent exits.
         self._mountinfo = -1
 
     def follow(self, agent: str, node: NodeRootfs, preforked: PreforkedProcesses) -> None:
         """Begins to watch. Raises: OSError.
 
-        `agent` is the agent's directory in /proc. `node.host_mounts` lists the node's mount points that are
-        visible in containers, and `node.read_mounts` refreshes that list.
+        `agent` is the agent's directory in /proc. `node` provides the node's files to the containers that
+        have no image. Its `host_mounts` lists the mount points that they see, and `read_mounts` updates that.
         """
 
         def changed() -> None:
             mounts_before = node.host_mounts
             has_detached = self._detach_stale(node.data_directory)
             node.read_mounts()
-            # Processes that were forked in advance for future containers have their own copies of the mounts.
-            # Kill them if those are out of date, but not at every change of the node's mount table: Docker or
-            # another user of runc changes it whenever it starts a container.
+            # The spawner forks processes in advance for future containers, each with its own copy of the
+            # mounts. `end` kills them all. That is done only if their copies are out of date, because
+            # unrelated changes are frequent: Docker, for example, makes some for each container it starts.
             if has_detached or mounts_before != node.host_mounts:
                 preforked.end()
 

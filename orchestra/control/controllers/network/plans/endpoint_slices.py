@@ -5,9 +5,10 @@ These are pure functions, which the controller in `network.endpoint_slices` call
 runs such a generator to its end, and returns its result.
 
 All endpoints of a slice have the same IP family and ports, which together are called the slice's *group*.
-Unlike in Kubernetes, a node may choose a free port for a pod that shares the node's network. Such replicas
-listen on different ports, so most of their slices hold a single pod. The node reports the chosen ports in the
-`ports` of each container's status, a field that Kubernetes does not have.
+
+Unlike in Kubernetes, a node may assign a free host port to a pod that uses the node's IP address. It reports
+that port in `ports`, a field that Orchestra adds to a container's status. The replicas of such a workload
+listen on different ports, so most of their slices hold a single pod.
 
 Source: Kubernetes' pkg/controller/endpointslice and staging/src/k8s.io/endpointslice.
 """
@@ -31,8 +32,8 @@ MANAGED_BY = "endpointslice-controller.k8s.io"
 ENDPOINTS_PER_SLICE_MAX = 100
 # The annotations that ask for topology aware routing. The first one, which is deprecated, takes precedence.
 _TOPOLOGY_ANNOTATIONS = ("service.kubernetes.io/topology-aware-hints", "service.kubernetes.io/topology-mode")
-# The number of pods that are read between two yields. Each port of the Service costs time, so the number is
-# halved for a Service with `_FEW_PORTS` ports, divided by three for twice as many, and so on.
+# The number of pods that are read between two yields. Each port of the Service costs time, so this number is
+# divided by 1 + (number of ports // _FEW_PORTS).
 _STEP_PODS = 32
 _FEW_PORTS = 20
 
@@ -46,14 +47,13 @@ class EndpointsObserved:
     slices: Sequence[discovery.EndpointSlice]
     # The zone of each node, by node name.
     zones: Mapping[str, str] = field(default_factory=dict)
-    # Whether the Service selects a workload that is scaled to zero when idle (docs/scale-to-zero.md). Its
-    # slices then get an annotation that makes the nodes hold connections until a pod is ready.
+    # Whether the Service selects a workload that Orchestra scales to zero when idle (docs/scale-to-zero.md).
     may_scale_to_zero: bool = False
-    # The uids of that workload's pods that must get no new connection, even if they are ready, because they
-    # are stopping or soon will be, for example when the idle workload is about to be scaled to zero.
+    # The uids of pods that must get no new connection, even if they are ready, because they will soon stop.
+    # An example is the pods of an idle workload that is about to be scaled to zero.
     withdrawn: Set[str] = frozenset()
-    # The names of nodes that have lost their connection to the control plane in a mass failure. Updating all
-    # their pods' statuses takes long, so the pods count as not ready before their statuses show it.
+    # The names of unreachable nodes, if many were lost at once. Updating the statuses of all their pods takes
+    # long, so these pods count as not ready before their statuses show it.
     cut_off_nodes: Container[str] = ()
     # For an incremental plan, the uids of the pods that have changed. The slices are up to date for all other
     # pods, and `pods` has only the changed ones. None for a full plan.
@@ -187,7 +187,7 @@ def plan_in_steps(observed: EndpointsObserved) -> Steps[SlicesPlan]:
                 emptied.remove(base)
         written = _build_slice(service, base, group, endpoints)
         if observed.may_scale_to_zero:
-            # This annotation makes the nodes hold connections, which wake the workload.
+            # With the annotation WAKES, the nodes make a new connection wait while the workload scales up.
             written.metadata.annotations[WAKES] = "true"
         elif WAKES in written.metadata.annotations:
             del written.metadata.annotations[WAKES]
@@ -231,8 +231,8 @@ def _desired_endpoints(observed: EndpointsObserved) -> Steps[dict[_Group, dict[s
             ports = _ports(service, pod)
             pod_ips = (pod.status.podIP, *(each.ip for each in pod.status.podIPs[:]))
             family_by_address = {address: family_of(address) for address in dict.fromkeys(pod_ips)}
-            # A pod's node may lack the Service's IP family, such as an IPv4-only node for an IPv6 Service.
-            # The pod is then listed with its primary address, so that the Service's node ports can reach it.
+            # A pod may have no address of the Service's IP families, such as an IPv4-only pod of an IPv6
+            # Service. Unlike in Kubernetes, it is then listed anyway, so that NodePort traffic can reach it.
             addresses = [each for each, family in family_by_address.items() if family in families]
             if not addresses:
                 addresses = [pod.status.podIP]
@@ -280,7 +280,7 @@ def _endpoint(observed: EndpointsObserved, pod: core.Pod, address: str) -> disco
         result.zone = zone
     distribution = service.spec.trafficDistribution
     if distribution and result.conditions.ready and not has_topology_aware_routing(service):
-        # PreferSameNode falls back on the zone.
+        # PreferSameNode gets a zone hint too, for the clients whose own node has no endpoint.
         if zone:
             result.hints.forZones.add(name=zone)
         if distribution == "PreferSameNode" and result.nodeName:

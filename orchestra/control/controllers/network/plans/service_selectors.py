@@ -1,7 +1,6 @@
 """An index that finds the Services that select a pod, without testing the selectors of all Services.
 
-The controller that scales idle workloads to zero replicas uses it. So does the code that sends pods to the
-nodes' agents (`agents.feeds.dispatcher`), to tell whether a terminating pod is behind a Service.
+Its users include `agents.feeds.dispatcher`, and the controller that scales idle workloads to zero replicas.
 """
 
 from orchestra.control.controllers.network.plans.endpoint_slices import needs_managed_slices

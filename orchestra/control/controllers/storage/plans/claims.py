@@ -6,8 +6,9 @@ Binding takes two writes, and each fails if its object has changed since it was 
 *reserved*: its claimRef gets the claim's uid. Then the claim's volumeName is set, which happens only once.
 Pods use only a claim and a volume that refer to each other.
 
-A `BinderStep` has a verb ("status" updates that subresource), the object to write, and an event. Orchestra's
-built-in provisioner creates volumes that are folders on one node.
+A `BinderStep` has a verb, the object to write, and an Event to record. The verb "status" means an update of
+the status subresource. Unlike Kubernetes, Orchestra has a built-in provisioner, which creates volumes that
+are folders on one node.
 """
 
 from collections.abc import Sequence
@@ -81,9 +82,9 @@ def _plan_deletion(claim: Claim, observed: ClaimObserved) -> BinderStep:
         return BinderStep(
             event=("Normal", "InUse", f"the claim stays until the pod {min(observed.users)} is gone")
         )
-    # Annotate the volume with CLAIM_DELETED before the claim disappears. A missing claim alone never causes a
-    # volume's data to be erased, because the cluster may have been restored from an older backup. The value
-    # has the uids of the volume and the claim, so that it never applies to another volume or claim.
+    # Before the claim disappears, record its deletion in the volume's annotation CLAIM_DELETED. Unlike in
+    # Kubernetes, the reclaim policy Delete needs that proof, because a claim can also be missing after the
+    # cluster was restored from an older backup. The annotation's value is "VOLUME_UID/CLAIM_UID".
     for volume in observed.reserved:
         is_recorded = volume.metadata.annotations.get(CLAIM_DELETED) == claim_deleted_value(volume)
         if volume.spec.claimRef.uid == claim.metadata.uid and not is_recorded:
@@ -99,6 +100,7 @@ def _plan_binding(claim: Claim, observed: ClaimObserved) -> BinderStep:
             return BinderStep("update", changed)
     if candidates := _candidates(claim, observed):
         return _reserve(claim, candidates[0])
+    # `lacks_class` is False for an explicit storageClassName of "".
     if matching.lacks_class(claim) and observed.default_class:
         changed.spec.storageClassName = observed.default_class
         return BinderStep("update", changed)
@@ -136,8 +138,8 @@ def _provision(claim: Claim, observed: ClaimObserved) -> BinderStep:
         why = matching.why_not_provisioned(claim, storage_class)
         if not why and node is not None and matching.is_in_topology(storage_class, node.metadata.labels):
             if volumes.CLAIM_PROTECTION not in claim.metadata.finalizers:
-                # The finalizer is added before the volume is created, so that the claim cannot disappear
-                # before `_plan_deletion` has annotated the volume.
+                # Add the finalizer before creating the volume. Otherwise the claim could be deleted before
+                # `_plan_deletion` has set CLAIM_DELETED on the volume, whose data would then not be erased.
                 return BinderStep("update", with_finalizer(claim, volumes.CLAIM_PROTECTION))
             volume = _new_volume(claim, storage_class, node.metadata.name)
             message = f"made the volume {volume.metadata.name} on node {node.metadata.name}"
@@ -145,7 +147,7 @@ def _provision(claim: Claim, observed: ClaimObserved) -> BinderStep:
     why = why or "the allowedTopologies of its class exclude its pod's node"
     event: Event = "Warning", "FailedBinding", f"no persistentvolume suits the claim, and {why}"
     if volumes.SELECTED_NODE in claim.metadata.annotations:
-        # Without the annotation, the scheduler chooses a node again.
+        # Removing this annotation makes the scheduler choose a node again.
         return BinderStep("update", without_annotations(claim, volumes.SELECTED_NODE), event)
     return BinderStep(event=event)
 
@@ -168,7 +170,7 @@ def _new_volume(claim: Claim, storage_class: storage.StorageClass, node: str) ->
     name = volume.metadata.name = f"pvc-{claim.metadata.uid}"
     volume.metadata.annotations[volumes.PROVISIONED_BY] = volumes.PROVISIONER
     volume.metadata.finalizers.append(volumes.VOLUME_PROTECTION)
-    # The directory on the node under which the volumes of this class are kept.
+    # The volume's files will be in FOLDER/NAME/data on the node. The StorageClass may set FOLDER.
     folder = volumes.folder_of(storage_class)
     spec = volume.spec
     spec.persistentVolumeSource.local.path = f"{folder}/{name}/{volumes.DATA_FOLDER}"
@@ -230,9 +232,10 @@ def _set_bound(claim: Claim, volume: Volume) -> None:
         status.currentVolumeAttributesClassName = volume.spec.volumeAttributesClassName
     status.phase = "Bound"
     status.accessModes[:] = volume.spec.accessModes
-    # When a node has set up or grown a volume of the built-in provisioner, the size is recorded in the
-    # annotation PROVIDED. For a volume without that annotation, the size in its spec is reported at once.
-    if not status.capacity or volume.metadata.annotations.get(volumes.PROVIDED, size.string) == size.string:
+    # The annotation PROVIDED has the size that the node last reported for a volume of the built-in
+    # provisioner. A volume without it counts as having the size in its spec.
+    applied_size = volume.metadata.annotations.get(volumes.PROVIDED, size.string)
+    if not status.capacity or applied_size == size.string:
         status.capacity["storage"].CopyFrom(size)
     resizing = next((each for each in status.conditions if each.type == "Resizing"), None)
     is_growing = volumes.storage_bytes(claim.spec.resources.requests) > volumes.storage_bytes(status.capacity)
