@@ -34,13 +34,14 @@ _DEFAULT_THRESHOLD_MS: Final = 250
 # The timer's interval on a busy loop, and on an idle loop.
 _BUSY_INTERVAL_SECONDS: Final = 0.002
 _IDLE_INTERVAL_SECONDS: Final = 0.1
-# The timer's next interval if the loop used less than _LULL_WORK_SECONDS of CPU time in the last one. Without
-# this slowdown, the timer's own CPU use could exceed _BUSY_SHARE on a slow machine, and keep the loop busy.
+# A lull is a short pause of a busy loop: it has used less than _LULL_WORK_SECONDS of CPU time since the timer
+# last fired. The timer then slows to this interval. Otherwise, on a slow machine, the timer's callback alone
+# could use more than _BUSY_SHARE of a core, and the loop would never count as idle.
 _LULL_INTERVAL_SECONDS: Final = 0.01
 _LULL_WORK_SECONDS: Final = 0.0005
 # A loop becomes idle once it has used less than _BUSY_SHARE of a core for _IDLE_AFTER_SECONDS. That time is
-# long because measurements are coarse when an idle loop resumes work: until SIGPROF arrives, which is late on
-# an overloaded machine, the timer stays slow, and so many short iterations are recorded as one long one.
+# long because each switch from idle to busy can spoil a measurement: all iterations that run before SIGPROF
+# speeds the timer up are recorded as a single long one.
 _BUSY_SHARE: Final = 0.05
 _IDLE_AFTER_SECONDS: Final = 0.5
 # A code location is logged again only after this time, or for an iteration twice as long as the logged one.
@@ -79,15 +80,15 @@ class LoopMonitor:
         # Each iteration's wall time, and the CPU time of the loop's thread in it.
         self.wall = Durations()
         self.processor = Durations()
-        # The part of each iteration's wall time in which any thread of this process used the CPU. It includes
-        # waiting for another thread that holds the GIL, and excludes waiting for an overloaded machine.
+        # The CPU time of all threads of the process in each iteration, capped at its wall time. Unlike
+        # `processor`, this shows a delay by another thread that holds the GIL.
         self.busy = Durations()
         self._process_cpu_time = time.process_time()
         self._threshold = threshold_seconds or _configured_threshold()
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.Handle | None = None
         self._is_idle = False
-        # When the timer is due. If it fires later, the loop has been working, not sleeping, since this time.
+        # The monotonic time at which the timer should fire. Its lateness is taken as an iteration's length.
         self._due = time.monotonic()
         # The CPU time of the loop's thread when the timer last fired.
         self._thread_cpu_time = time.thread_time()
@@ -168,6 +169,7 @@ class LoopMonitor:
         # The kernel's timer also counts the CPU time of other threads, so it may have fired too early.
         left = self._threshold - (time.thread_time() - self._thread_cpu_time)
         if left > _BUSY_INTERVAL_SECONDS:
+            # Aim slightly short of the threshold, so that the stack is recorded before it is reached.
             signal.setitimer(signal.ITIMER_PROF, left - _BUSY_INTERVAL_SECONDS / 2)
         else:
             self._stack = _format_stack(frame)
@@ -223,7 +225,8 @@ def _describe_other_threads() -> str:
 
 
 def _is_waiting(stack: str) -> bool:
-    # `busy_notifier` has the thread that sends Raft heartbeats while the event loop is blocked.
+    # Also ignore the thread of the module `busy_notifier`. It sends Raft heartbeats while the event loop is
+    # blocked, so its activity is a result of the delay and not the cause.
     return stack.startswith(_WAITING_THREADS) or ".busy_notifier." in stack
 
 

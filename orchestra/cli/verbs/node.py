@@ -45,8 +45,8 @@ async def _select_nodes(session: Session) -> Sequence[core.Node]:
             raise UsageError("--all cannot be used with names or --selector")
         nodes = list((await session.client.list(NODE, "")).items)
     else:
-        # This fetches the nodes that the arguments or --selector name. "node reboot" is for error messages.
-        found = await find_nodes(session, "node reboot")
+        found = await find_nodes(session, verb="node reboot")
+        # This raises an error if one of the named nodes could not be fetched.
         found.raise_failures()
         nodes = list(found.objects)
     if not nodes:
@@ -103,9 +103,10 @@ async def _request_reboots(session: Session, nodes: Sequence[core.Node]) -> None
     def change(reboot: Reboot | None) -> Reboot:
         if reboot is None or reboot.stage in stages.ENDED:
             reboot = Reboot(id=secrets.token_hex(4), since=session.now_ns() // NS_PER_SECOND)
-        # `automatic` marks a reboot that the controller has requested, if automatic reboots are enabled.
+        # Orchestra can also request reboots by itself. `automatic=False` records that a user wants this one.
         return replace(reboot, force=reboot.force or session.options.force, automatic=False)
 
+    # The node agent can reboot its machine only if it runs under systemd or was given a reboot command.
     if unable := [node for node in nodes if why_cannot_reboot(node)]:
         # `Reported` is an error that carries formatted lines for the user.
         raise Reported(
@@ -127,7 +128,10 @@ class _RebootProgress:
         self._has_master = True
 
     async def follow(self) -> None:
-        """Returns when all reboots are done. It retries in an outage, as the only master may reboot too."""
+        """Returns when all reboots are done.
+
+        It retries while the API is unreachable, because the machine that reboots may run the only master.
+        """
         while self._last_line_by_node:
             try:
                 await self._watch()

@@ -3,7 +3,7 @@
 It works on built-in workloads, and on custom objects whose CRD has that subresource. `ChangePrinter` prints
 the result for each object, and knows the --dry-run mode: `is_client_dry_run` or `is_server_dry_run`.
 `target_of` returns an object's kind, namespace and name. A `Session` is one run of a command: its arguments,
-its flags (`options`) and its API client.
+its flags' values (`options`), the names of the flags that the user typed (`given_flags`), and its API client.
 """
 
 import asyncio
@@ -59,7 +59,8 @@ async def _scale_object(session: Session, changes: ChangePrinter, obj: Any) -> N
             f"cannot scale {qualified_kind(kind)}/{metadata.name}: only these have replicas: {scalable}"
         )
     if options.current_replicas >= 0:
-        # A custom object keeps its replicas at a path of its own, which the subresource knows.
+        # A custom object may have its replica count in any field (the CRD's specReplicasPath). Its Scale
+        # always has it in spec.replicas.
         current_state = obj if kind.is_built_in else await session.client.get_scale(*target_of(obj))
         replicas = current_state.spec.replicas
         if replicas != options.current_replicas:
@@ -104,8 +105,8 @@ async def _wait_for_replicas(session: Session, obj: ApiObject) -> None:
 
     try:
         async with asyncio.timeout(session.options.timeout):
+            # This watch yields the object now and after each change, or None if it has been deleted.
             async for found in object_changes(session.client, *target_of(obj)):
-                # None means that the object has been deleted.
                 if found is None or await has_wanted_replicas(found):
                     break
     except TimeoutError:

@@ -1,9 +1,9 @@
-"""The rebalancer: a task of the leading master that moves pods to better nodes, like Kubernetes' descheduler.
+"""The rebalancer, which moves pods to better nodes, like Kubernetes' descheduler.
 
-A "move" is the eviction of one pod whose replacement the scheduler is expected to place better. Its `owner`
-is the pod's controller, whose kind is one of OWNER_KINDS (ReplicaSet and ReplicationController). A Workload
-is such an owner with its pods. The rebalancer makes at most one move in each interval.
-`algorithm/rebalancing.py` plans the moves.
+It runs in the control plane's elected leader. A `Move` is the eviction of one pod whose replacement the
+scheduler is expected to place better. `move.owner` is the pod's ReplicaSet or ReplicationController
+(OWNER_KINDS), and a `Workload` is such an owner with its pods. The rebalancer makes at most one move in each
+interval. `algorithm/rebalancing.py` plans the moves.
 """
 
 import asyncio
@@ -103,8 +103,8 @@ class Rebalancer:
     def _finish_last_move(self) -> bool:
         """Checks whether the last move has helped, and returns whether the next one may begin.
 
-        No move begins while the replacement is still starting. Its node may be unable to run pods, and
-        further moves would send more pods there.
+        No move begins while the replacement pod is still starting. If it is stuck because its new node is
+        broken, further moves would send more pods to that node.
         """
         now_ns = self._now_ns()
         self._cooldown_until_ns = {uid: ns for uid, ns in self._cooldown_until_ns.items() if ns > now_ns}
@@ -155,7 +155,8 @@ class Rebalancer:
         workload = self._workload(move)
         metadata = move.pod.metadata
         # A workload can spare a pod if it has exactly the desired number of pods, at least two, all ready.
-        # Nothing is moved while Orchestra drains and reboots a node, because the drain already evicts pods.
+        # Orchestra can reboot nodes (`orchestra node reboot`), and drains each one first. No pod is moved
+        # during a reboot, so as not to add to the drain's evictions.
         if workload is None or not workload.can_spare_one or rebooting_node(self._nodes.list()):
             return
         options = meta.DeleteOptions(preconditions=meta.Preconditions(uid=metadata.uid))

@@ -22,8 +22,8 @@ if TYPE_CHECKING:
 # Returns the object with this kind and name in the budget's namespace, or None.
 Lookup = Callable[[Kind[Any], str], "ScalableObject | None"]
 
-# How long a pod counts as unhealthy after it was added to status.disruptedPods, which lists the pods whose
-# eviction has been granted but that are not deleted yet.
+# status.disruptedPods lists the pods whose eviction has been granted but that are not deleted yet. Such a pod
+# is left out of currentHealthy. Its entry expires after this time, in case the deletion never happens.
 DISRUPTED_NS: Final = 120_000_000_000
 _ALLOWED: Final = "DisruptionAllowed"
 _SYNC_FAILED: Final = "SyncFailed"
@@ -62,7 +62,7 @@ def needs_replicas(budget: policy.PodDisruptionBudget) -> bool:
 
 
 def scalable_controller(obj: ApiObject) -> tuple[Kind, str] | None:
-    """Returns the kind and name of the object's controller, if that is a built-in kind with replicas."""
+    """Returns the kind and name of the object's controller, if it is a built-in kind with a /scale."""
     for owner in obj.metadata.ownerReferences:
         if owner.controller:
             kind = kind_for(owner.apiVersion, owner.kind)
@@ -111,6 +111,7 @@ def _expected_and_desired(
     """Returns the values of status.expectedPods and status.desiredHealthy. Raises: _Uncountable."""
     spec = budget.spec
     expected = _expected_replicas(pods, lookup, custom_replicas) if needs_replicas(budget) else len(pods)
+    # `intstr.resolve` returns an integer as it is, and turns "25%" into that share of `expected`.
     if spec.HasField("maxUnavailable"):
         return expected, max(0, expected - intstr.resolve(spec.maxUnavailable, expected, round_up=True))
     if not spec.HasField("minAvailable"):
@@ -127,7 +128,7 @@ def status_of(
 ) -> policy.PodDisruptionBudgetStatus:
     """Computes the budget's status from the pods that it selects.
 
-    `custom_replicas` has the desired replicas of the custom objects that control pods, by their uid.
+    `custom_replicas` has the desired replicas, by uid, of the pods' controllers that are custom resources.
     """
     status = policy.PodDisruptionBudgetStatus(observedGeneration=budget.metadata.generation, currentHealthy=0)
     for pod in filter(is_protected, pods):

@@ -3,10 +3,10 @@
 A CustomResourceDefinition adds a kind to the API, with its names, versions and schemas. The base class in
 `strategy.py` documents each attribute and method of a strategy.
 
-`errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
-Syntax checks, such as those in `names`, return an error message, or None if the text is valid. The functions
-`check_*` that take a single value add its error to `errors`, and return whether it is valid. `with_paths`
-yields a pair (field path, item) for each item of a list.
+`errors` collects the violations of one object. `check_not_empty`, `errors.check` and `errors.check_required`
+add a violation if a value is invalid, and return True if it is valid. The last two take a syntax check, such
+as `names.dns_subdomain` or `kind_name_problem`, which returns an error message, or None for a valid text.
+`with_paths` yields a pair (field path, item) for each item of a list.
 """
 
 import re
@@ -36,9 +36,9 @@ _APPROVAL_ANNOTATION = "api-approved.kubernetes.io"
 _COLUMN_TYPES = ("boolean", "date", "integer", "number", "string")
 _COLUMN_FORMATS = ("byte", "date", "date-time", "double", "float", "int32", "int64", "password")
 _WARNING_LENGTH_MAX = 256
-# Kubernetes validates a definition after converting it to an internal Go type. If all versions have the same
-# value for one of these fields, that type moves it up into `spec`, and errors are reported there. This maps a
-# field's name in a version to its name in that spec.
+# If all versions have the same value for one of these fields, Kubernetes reports its errors directly under
+# `spec`: at `spec.validation`, for example, instead of `spec.versions[0].schema`. These are the paths of its
+# internal Go type. This maps a field's name in a version to its name under `spec`.
 _HOISTED_FIELDS = {
     "schema": "validation",
     "subresources": "subresources",
@@ -55,8 +55,8 @@ class CustomResourceDefinitionStrategy(Strategy[Definition]):
     update_requires_resource_version = True
     # A write of the status subresource changes no metadata.
     metadata_writable_via_status = ()
-    # The size limit of a definition, counted in JSON values. It is higher than for most kinds: as high as the
-    # parser's own limit for one document.
+    # How many JSON values (strings, numbers, lists and so on) a definition may contain. Schemas can be very
+    # large, so this is the most that the parser accepts, ten times the default for a kind.
     values_max = DOCUMENT_VALUES_MAX
     columns = ("NAME", "CREATED AT")
     docs = DEFINITION_DOCS
@@ -84,16 +84,17 @@ class CustomResourceDefinitionStrategy(Strategy[Definition]):
 
     def prepare_delete(self, obj: Definition) -> None:
         metadata = obj.metadata
-        # Setting deletionTimestamp has incremented the generation. Undo that, to match Kubernetes. The server
-        # takes a new generation for a changed spec and closes the watches on the definition's custom objects,
-        # so their clients would miss the deletion of those objects.
+        # The caller has set deletionTimestamp and incremented the generation. Undo the increment, as
+        # Kubernetes makes none here. A new generation would make the API server reload the definition, and
+        # close all watches on its custom objects just before those objects are deleted.
         metadata.generation = max(metadata.generation - 1, 0)
         metadata.ClearField("deletionGracePeriodSeconds")
         # This finalizer keeps the definition until all of its custom objects are deleted.
         if CLEANUP_FINALIZER not in metadata.finalizers:
             metadata.finalizers.append(CLEANUP_FINALIZER)
         # DELETION_PENDING is the condition Terminating.
-        set_condition(obj, DELETION_PENDING, ns_of(metadata.deletionTimestamp))
+        deleted_at_ns = ns_of(metadata.deletionTimestamp)
+        set_condition(obj, DELETION_PENDING, deleted_at_ns)
 
     def validate(self, errors: FieldErrors, obj: Definition) -> None:
         spec = obj.spec
@@ -101,6 +102,7 @@ class CustomResourceDefinitionStrategy(Strategy[Definition]):
             errors.invalid("metadata.name", obj.metadata.name, 'must be spec.names.plural+"."+spec.group')
         if errors.check_required("spec.group", spec.group, names.dns_subdomain) and "." not in spec.group:
             errors.invalid("spec.group", spec.group, "should be a domain with at least one dot")
+        # Kubernetes gives the reason Invalid for a wrong scope, unlike for other enumerations.
         errors.with_kubernetes_reason(INVALID).one_of(
             "spec.scope", spec.scope, ("Cluster", "Namespaced"), optional=False
         )

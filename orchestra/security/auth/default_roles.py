@@ -22,7 +22,7 @@ from orchestra.security.auth.model import (
 # If this annotation is "false" on a default role or binding, the controller does not reset the object.
 AUTO_UPDATE: Final = "rbac.authorization.kubernetes.io/autoupdate"
 SYSTEM_NAMESPACE: Final = "kube-system"
-# The ConfigMap in kube-system that tells extension servers, such as metrics-server, which CAs to trust.
+# The ConfigMap in kube-system that tells aggregated API servers, such as metrics-server, which CAs to trust.
 EXTENSION_SETTINGS: Final = "extension-apiserver-authentication"
 _GROUP: Final = "rbac.authorization.k8s.io"
 _DISCOVERY: Final = (
@@ -43,7 +43,7 @@ _WORKLOADS: Final = {
     "policy": "poddisruptionbudgets",
     "resource.k8s.io": "resourceclaims",
 }
-# The same, for resources without a status subresource.
+# By API group, the resources without a /status that `edit` may write and `view` may read.
 _WITHOUT_STATUS: Final = {
     "": "configmaps events replicationcontrollers/scale serviceaccounts",
     "apps": "deployments/scale replicasets/scale statefulsets/scale",
@@ -88,7 +88,7 @@ def _role(name: str, *rules: rbac.PolicyRule, part_of: str = "") -> rbac.Cluster
 
 
 def default_roles() -> list[rbac.ClusterRole]:
-    """Returns the default ClusterRoles. Each comes before the aggregated role that includes it."""
+    """Returns the default ClusterRoles. A role with `part_of="view"` is listed before `view`, and so on."""
     edited = (*_WORKLOADS.items(), *_WITHOUT_STATUS.items())
     return [
         _role("cluster-admin", _rule("*", "*", "*"), rbac.PolicyRule(verbs=["*"], nonResourceURLs=["*"])),
@@ -152,7 +152,7 @@ def default_roles() -> list[rbac.ClusterRole]:
 
 
 def _roles_for_addons() -> list[rbac.ClusterRole]:
-    """Returns the roles that Helm charts bind to monitoring, proxies, provisioners and extra schedulers."""
+    """Returns the built-in roles of Kubernetes that add-ons, such as monitoring tools, expect to exist."""
     reviews = (
         _rule("create", "authentication.k8s.io", "tokenreviews"),
         _rule("create", "authorization.k8s.io", "subjectaccessreviews"),
@@ -247,9 +247,12 @@ def _roles_for_addons() -> list[rbac.ClusterRole]:
 
 
 def _roles_for_components() -> list[rbac.ClusterRole]:
-    """Returns the roles of the kubelet, which virtual kubelets use, and of kube-controller-manager."""
+    """Returns the roles of Kubernetes' kubelet and kube-controller-manager.
+
+    Programs that act as a kubelet, such as Virtual Kubelet, need the role `system:node`.
+    """
     leases = "coordination.k8s.io"
-    own_object = "create delete get patch update"
+    single_object_verbs = "create delete get patch update"
     reviews = _rule("create", "authentication.k8s.io", "tokenreviews")
     return [
         _role(
@@ -264,12 +267,12 @@ def _roles_for_components() -> list[rbac.ClusterRole]:
             _rule("create delete", "", "pods"),
             _rule("create", "", "pods/eviction serviceaccounts/token"),
             _rule(f"create {_READ}", _CERTIFICATES, "certificatesigningrequests"),
-            _rule(own_object, leases, "leases"),
+            _rule(single_object_verbs, leases, "leases"),
             _rule(_READ, "node.k8s.io", "runtimeclasses"),
             _rule("get", "resource.k8s.io", "resourceclaims"),
             _rule("deletecollection", "resource.k8s.io", "resourceslices"),
             _rule(_READ, "storage.k8s.io", "csidrivers"),
-            _rule(own_object, "storage.k8s.io", "csinodes"),
+            _rule(single_object_verbs, "storage.k8s.io", "csinodes"),
             _rule("get", "storage.k8s.io", "volumeattachments"),
         ),
         _role(

@@ -5,7 +5,8 @@ and clock ticks. Its output is a `Ready`, which lists what to persist, send and 
 I/O: it is `orchestra.store.replication.raft_loop.driver`, or a test. This package must not use a disk, a
 network or a clock, nor interpret the commands in log entries, so that all of it runs in a simulation.
 
-Start reading at `core.py` (the interface), `model.py` (messages and `Ready`) and `state.py` (all fields).
+Start reading at `core.py` (the interface), `model.py` (messages and `Ready`) and `state.py` (the variables
+that one Raft member keeps).
 
 Section numbers refer to two sources. "Paper" is "In Search of an Understandable Consensus Algorithm", the
 extended version, by Ongaro and Ousterhout. "Thesis" is Ongaro's "Consensus: Bridging Theory and Practice".

@@ -1,8 +1,8 @@
-"""The wire format of the advertisements with which agents elect a node for each LoadBalancer address.
+"""The wire format of the advertisements with which node agents elect a node for each LoadBalancer address.
 
-An advertisement (`election.py`) lists the addresses that its sender holds. They are grouped in *blocks* of
-256 addresses that differ only in their last byte, and each block is sent as its prefix and a bitmap.
-`link_sockets.py` sends the payloads in Ethernet frames.
+The elected node *holds* the address: it answers ARP and NDP for it. At a fixed interval, it broadcasts an
+advertisement (`election.py`) that lists the addresses that it holds. They are grouped in *blocks* of 256
+addresses that differ only in their last byte. `link_sockets.py` sends the payloads in Ethernet frames.
 """
 
 import struct
@@ -15,11 +15,10 @@ from orchestra_agent.network.load_balancer.election import Advertisement
 ETHER_TYPE = 0x88B5
 
 # The header has the magic number (which includes the version), `sender` (the node agent's random id),
-# `silence`, and the number of blocks. Advertisements are sent at a fixed interval, and `silence` is for how
-# many of these intervals the sender's interface has received nothing. If two agents hold the same address,
-# the one with the longer silence gives it up, because it was cut off. Each block that follows has the length
-# of its prefix in bytes, the prefix, and the bitmap: a big-endian number whose bit N stands for the last byte
-# N.
+# `silence`, and the number of blocks. `silence` is the time since the sender's network interface last
+# received any packet, in advertisement intervals. A high value suggests that the sender was cut off.
+# Each block that follows has the length of its prefix in bytes, the prefix, and a bitmap. The bitmap is a
+# big-endian number, whose bit N stands for the address whose last byte is N.
 _HEADER: Final = struct.Struct("!4sQHB")
 _MAGIC: Final = b"OLB1"
 _BITMAP_BYTES: Final = 32

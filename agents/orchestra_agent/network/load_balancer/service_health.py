@@ -24,9 +24,8 @@ from orchestra_agent.network.userspace_proxy.listeners import NodePortListeners
 class HealthChecks:
     """Answers HTTP requests on each Service's health check port with the number of its endpoints here.
 
-    `on_port` is called with a Service, its port and the reason when the port cannot be bound, and with ""
-    once it has been bound. `is_healthy` returns whether the node's nftables rules for Services are up to date
-    and work.
+    `on_port(service, port, error)` reports whether a port could be bound: `error` says why not, or is "" on
+    success. `is_healthy` returns whether the node's nftables rules for Services are up to date and work.
     """
 
     def __init__(
@@ -47,9 +46,11 @@ class HealthChecks:
         self._keys: dict[ProxyPort, ServiceKey] = {}
         self._changed = False
         self._responder = HealthResponder()
-        # The listening sockets. They have no IP address ("") until `sync` sets the node's. The random
-        # generator adds jitter to the retries for a port that cannot be bound.
-        self._listeners = NodePortListeners("", self._accept, self._report, random.Random())
+        # The listening sockets. `sync` later supplies the IP address to bind them to. `rng` adds jitter to
+        # the retries for a port that cannot be bound.
+        self._listeners = NodePortListeners(
+            address="", accept=self._accept, on_port=self._report, rng=random.Random()
+        )
 
     def set(self, key: ServiceKey, service: core.Service | None) -> None:
         """Records a Service's health check port, or that it has none. The next `sync` applies the change."""
@@ -60,6 +61,7 @@ class HealthChecks:
 
     async def sync(self, address: str) -> None:
         """Listens on the ports at the node's address."""
+        # This rebinds the sockets if the address has changed.
         await self._listeners.move(address)
         if self._changed:
             self._keys = {ProxyPort(port): key for key, port in self.ports.items()}
@@ -83,8 +85,9 @@ class HealthChecks:
         """Returns the response for a Service. It is the same for every path."""
         exists = self._catalog.service(key) is not None
         slices = self._catalog.slices(key) if exists else ()
-        # This node's share of the clients: the number of its ready endpoints. It is 1 while the Service is
-        # scaled to zero, because any node can then hold a connection until a pod has started.
+        # This node's share of the clients: the number of its ready endpoints. Orchestra can scale an idle
+        # Service's pods to zero, and start them when a client connects to any node. While they are scaled to
+        # zero the share is 1, so that the load balancer still sends clients.
         share = weight(slices, self._node)
         is_healthy = self._is_healthy()
         body = {

@@ -24,7 +24,8 @@ HOLDING_CHAIN: Final = "asleep"
 # it.
 QUEUE_CHAIN: Final = "to_queue"
 USED_SET: Final = "used"
-# The timeout of the elements of `used`. They should not expire: idle time is this minus the time left.
+# The timeout of the elements of `used`. It serves as a stopwatch, and is so long that it should never run
+# out: a frontend has been idle for USED_SECONDS minus the time that its element has left.
 USED_SECONDS: Final = 400 * 86_400
 
 
@@ -39,6 +40,8 @@ def sleep_table(names: KernelNames, version: int) -> str:
     destination = f"{ip} daddr . meta l4proto . th dport"
     original_destination = f"ct original {ip} daddr . meta l4proto . ct original proto-dst"
     # WITH_PORTS matches the protocols that have ports: TCP, UDP and SCTP.
+    # The chain `refused` exists already, and nft appends to a chain that is declared again. The rules of
+    # `base_rules.py` jump to it for each TCP RST that refuses a new connection.
     return f"""table {ip} {names.table} {{
     set {USED_SET} {{ type {frontend}; flags dynamic, timeout; timeout {USED_SECONDS // 86_400}d; }}
     # The rate limit of each frontend whose packets are being held.

@@ -56,8 +56,9 @@ class PodLinks:
     """The parts of the node's network that pods use. `NodeNetwork` creates this object and configures it."""
 
     def __init__(self, catalog: ServiceCatalog | None = None, proxy: NodePortProxy | None = None) -> None:
-        # Normally nftables rules forward hostPorts. An agent without root has its rules in a separate network
-        # namespace, where they do not see the machine's traffic, so it uses the userspace proxy as well.
+        # Normally nftables rules forward hostPorts. But a node agent that is not root (`is_rootless`) can
+        # create rules only in a network namespace of its own, which connections to the machine never enter.
+        # Such an agent also needs `proxy`, which listens on the machine's ports and relays to the pods.
         self._proxy = proxy if netns.pod_network.is_rootless else None
         # References to running tasks, so that they are not garbage collected.
         self._proxy_syncs: set[asyncio.Task[object]] = set()
@@ -69,8 +70,8 @@ class PodLinks:
         self.pool = AddressPool()
         # Enforces NetworkPolicies.
         self.policies = PolicyLoader()
-        # If a program on the machine listens on, say, 127.0.0.1:53 and a pod has the hostPort 53, this keeps
-        # the connections to 127.0.0.1:53 going to the program instead of the pod.
+        # Exempts from hostPort forwarding the loopback addresses on which the machine's own programs listen.
+        # For example, a pod with the hostPort 53 must not get the queries for a resolver on 127.0.0.1:53.
         self.loopback = LoopbackExemptions(self.rules)
         # The node's address ranges and device names. None while it has no pod network, so that new pods share
         # the node's network.
@@ -104,7 +105,7 @@ class PodLinks:
 
         Raises: RuntimeFailure, OSError.
         """
-        # An address that was just freed may be reused only after a short delay.
+        # If the address was just freed, wait until other nodes have learned that its previous pod has ended.
         if (wait_s := self.pool.reusable_at(address) - time.monotonic()) > 0:
             await asyncio.sleep(wait_s)
         # The container runtime may be busy with other pods, so the lock is not held during this call.
@@ -164,8 +165,8 @@ class PodLinks:
     ) -> None:
         """Forwards hostPorts to a pod. The rules take effect at the next call of `self.rules.sync`.
 
-        Each `containerPort` in `ports` must be the port on which the container listens. That can differ from
-        the pod's spec: if two containers declare the same port, the agent assigns another to the second.
+        The caller must put the actual listening port into each `containerPort`. Unlike Kubernetes, Orchestra
+        tells a container to use another port if two containers of a pod declare the same one.
         """
         # "Extra" frontends are those that do not come from a Service.
         self.rules.set_extra_frontends(uid, lambda layout: host_port_frontends(layout, addresses, ports))
@@ -217,9 +218,9 @@ def host_port_frontends(
 ) -> dict[NatFrontend, NatTarget]:
     """Returns the frontends for the hostPorts of the pod that has these addresses.
 
-    A port without hostIP is forwarded from every address of the machine. The exception is a node whose own
-    address (`layout.address`) is a loopback address, such as 127.0.0.2. Several such nodes can run on one
-    machine, so each forwards the port only from its own address.
+    A port without hostIP is forwarded from every address of the machine. But several nodes can run on one
+    machine if each has a loopback address, such as 127.0.0.2, as its node address (`layout.address`). Such a
+    node forwards the port only from that address, so that it does not take the other nodes' traffic.
     """
     frontends = {}
     for port in ports:
@@ -233,7 +234,7 @@ def host_port_frontends(
             # traffic.
             if is_assigned(str(host_ip)):
                 frontend = NatFrontend(host_ip, PROTOCOL_NUMBERS[port.protocol], port.hostPort)
-                # If several frontends have the same address and port, the lowest rank wins. NODE is the rank
-                # of hostPorts and node ports.
+                # The rank decides which target wins if a Service uses the same address and port. Rank.NODE
+                # is the one for hostPorts and node ports.
                 frontends[frontend] = NatTarget(Rank.NODE, (Address(str(pod_ip), port.containerPort),))
     return frontends

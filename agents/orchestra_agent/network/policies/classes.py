@@ -2,12 +2,13 @@
 
 A *peer* is a set of addresses that a rule names: a *group* of pods that the control plane has resolved from a
 selector, or the *ranges* of a rule's ipBlocks, written as "FIRST-LAST,FIRST-LAST". A *class* is the set of
-peers that an address belongs to, and has a number. The nftables table maps addresses to these numbers, so
-that a pod needs one entry for each class rather than for each address (see `table.py`).
+peers that an address belongs to, and has a number. The nftables table first maps a packet's remote address to
+these numbers, and then looks up the allowed ports by (local pod, number). So a rule that allows 1,000
+addresses of one class needs only one entry for each local pod (see `table.py`).
 
-An address has up to three classes: one for its groups, one for its ranges, and the class of all addresses,
-whose only peer is ANY_PEER and whose number is ANY_CLASS. `model.py` uses this module, and sends the changes
-that it yields to the kernel. Each `SetChange` adds elements to a named nftables map, or deletes them.
+Groups and ranges are classified separately. So an address has a class for the groups that it is in (if any),
+a class for the ranges that cover it (if any), and always the class {ANY_PEER}, whose number is ANY_CLASS.
+`model.py` uses this module. Each `SetChange` adds elements to a named nftables map, or deletes them.
 """
 
 from bisect import bisect_right
@@ -22,8 +23,8 @@ from orchestra_agent.network.policies import table
 from orchestra_agent.network.policies.catalog import ANY_PEER, Peer
 from orchestra_agent.network.policies.table import SetChange
 
-# The ranges of all rules are cut into disjoint pieces. This limits the sum, over all pieces, of the number of
-# rules that cover the piece. Rules with the same ranges count as one.
+# The ranges of all rules are cut into disjoint pieces, and each piece lists the rules that cover it. This
+# limits the total length of these lists. Rules with the same ranges count as one.
 OVERLAPS_MAX: Final = 2_000_000
 
 AddressClass = frozenset[Peer]
@@ -50,11 +51,9 @@ class AddressClasses:
         self._pieces: dict[_Span, AddressClass] = {}
         # The same as a list for binary search: (IP version, first, end, number of the class).
         self._sorted: list[tuple[int, int, int, int]] = []
-        # Numbers start after ANY_CLASS, and are never reused. This skips the values of `ports_number`, which
-        # identify the sets of ports that policies allow. The nftables rules keep first a class's number and
-        # then a port set's number in the same field of the packet, so the two must never be equal.
-        # `ports_number(n)` has n in its upper 16 bits.
-        self._free_numbers = (each for each in count(2) if each != table.ports_number(each >> 16))
+        # Class numbers start after ANY_CLASS, and are never reused. `table.py` also numbers the sets of
+        # allowed ports, and its rules would confuse a class and a port set that had the same number.
+        self._free_numbers = (each for each in count(2) if not _could_be_port_set_number(each))
         # Since the last `take_changes`: the classes that were created, and those that have lost a reference.
         self._created: dict[AddressClass, int] = {}
         self._released: set[AddressClass] = set()
@@ -63,7 +62,7 @@ class AddressClasses:
         """Returns the numbers of an address's classes, as the kernel would find them."""
         numbers = [table.ANY_CLASS]
         ip = ip_address(address)
-        # Read once, because another thread may replace the list.
+        # Read once, because `set_ranges` may replace the list meanwhile, in another thread.
         pieces = self._sorted
         if number := self.numbers.get(self._members.get(address, frozenset())):
             numbers.append(number)
@@ -138,6 +137,11 @@ class AddressClasses:
         self._reference_counts[peers] -= 1
         self._released.add(peers)
         return self.numbers[peers]
+
+
+def _could_be_port_set_number(number: int) -> bool:
+    # Port set n has the number `ports_number(n)`, whose upper 16 bits are n.
+    return number == table.ports_number(number >> 16)
 
 
 def _spans(text: str) -> list[_Span]:

@@ -1,9 +1,10 @@
-"""Writes one nftables table for NetworkPolicies to the kernel, and keeps the agent's model of its content.
+"""Writes one nftables table for NetworkPolicies to the kernel, and keeps a model of its content in memory.
 
-`enforcer.py` calls this in threads. Even halfway through a change, no pod may be allowed traffic that both
-the old and the new state forbid. `update` ensures that by leaving the table's rules alone, and changing the
-elements of its sets in a safe order. To rebuild a table, the enforcer fills a new one beside it, and a packet
-has to pass both until the old one is deleted.
+The node agent's `enforcer.py` calls this in threads. A change may take several nftables transactions. Between
+them, no pod may be allowed traffic that both the old and the new state forbid. So `update` never touches the
+table's rules. It first deletes from the sets that list the allowed traffic, and only then adds to them. To
+rebuild a table, the enforcer fills a new one beside it, and a packet has to pass both until the old one is
+deleted.
 
 The *layout* describes the node's pod network, and `layout.names` has the names of its devices and tables.
 `sets` is the netlink connection that updates the table's nftables sets. A pod is *isolated* if a policy
@@ -27,8 +28,8 @@ from orchestra_agent.network.policies.sets import SetsConnection
 class TableInstaller:
     """One table and its model.
 
-    The table's name is random. So after a restart of the node agent, a write that the old process still had
-    under way cannot change the new process's table.
+    The table's name is random, so that a restarted node agent gets a table of its own. A late write by the
+    previous agent process then goes to the old table, and cannot make the new one differ from its model.
     """
 
     def __init__(self, layout: NetworkLayout, sets: SetsConnection) -> None:
@@ -45,7 +46,8 @@ class TableInstaller:
         """Brings the table to the state `desired`. Returns whether it may now forbid an open connection."""
         changes = self.model.update(desired)
         self._sets.commit(self.name, changes)
-        return self.model.isolates and any(map(_may_forbid, changes))
+        has_isolated_pods = self.model.isolates
+        return has_isolated_pods and any(map(_may_forbid, changes))
 
     def end_flows(self, suspects: Iterable[ConntrackEntry]) -> None:
         """Ends those of these connections that the table forbids, by deleting their conntrack entries."""

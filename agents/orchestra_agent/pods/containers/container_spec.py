@@ -4,7 +4,8 @@
 containers in more ways than Kubernetes does:
 
 - The root file system may be an image, or the node's own files. A "pushed folder" is an image that
-  `orchestra push` has built from a user's folder. It contains only /app; all other files are the node's.
+  `orchestra push` has built from a user's folder. Its container runs on the node's files, with that folder
+  mounted at /app.
 - On a node without Linux namespaces, containers are plain processes and nothing can be mounted for them.
   Environment variables then give them the real paths of their volumes.
 - The node agent may be an unprivileged user. With ranges in /etc/subuid and /etc/subgid it runs in a user
@@ -49,14 +50,14 @@ class StartContext:
     """The inputs for a container's start that do not come from its manifest."""
 
     settings: AgentSettings
-    # The node's properties from which environment variables are computed, such as its address.
+    # The inputs for environment variables: the node's and the pod's addresses, and default variables.
     node: NodeFacts
     # `namespaces` if containers get Linux namespaces, or `host` if they are plain processes.
     isolation: str
     # The pod's directory on the node, which has its volumes and logs.
     directory: PodDirectory
-    # The container runtime may have its own mount namespace, in which volumes are mounted. The agent reaches
-    # a path there by prepending this prefix, such as "/proc/self/fd/7". Otherwise it is "".
+    # The process that starts containers (the spawner) may mount volumes in a mount namespace of its own. Then
+    # this is the path at which the agent sees that namespace's "/", such as "/proc/self/fd/7". Else it is "".
     spawner_root: str = ""
     # The Services, ConfigMaps, Secrets and files from which environment variables get their values.
     variable_sources: VariableSources = field(default_factory=VariableSources)
@@ -69,17 +70,17 @@ class StartContext:
 
 
 def _with_base_variables(pod: core.Pod, context: StartContext, security: Security) -> NodeFacts:
-    """Returns a copy of `context.node` with two fields set for this container.
+    """Returns a copy of `context.node` with this container's default environment variables.
 
-    `base` has the default environment variables, from the image or the node. The agent generates others, such
-    as HOSTNAME, HOST and PORT, which override `base` unless they are also in `kept_image_variables`. So an
-    image that sets HOSTNAME=0.0.0.0 as its listening address keeps that value. `kept_image_variables` is
-    empty without an image, and for an image that `orchestra push` has built.
+    Its field `base` has these defaults, which come from the image or the node. `environment_of` later
+    overwrites HOSTNAME, HOST and PORT with generated values, except for the variables in the field
+    `kept_image_variables`. So an image that sets HOSTNAME=0.0.0.0 as its listening address keeps that value.
+    No variable is kept without an image, or for an image that `orchestra push` has built.
     """
     base = dict(context.node.base)
     image = context.images.image
     if security.user is not None or security.image_user:
-        # The runtime sets HOME for that user, from the container's /etc/passwd.
+        # The securityContext or the image names a user. The runtime takes that user's HOME from /etc/passwd.
         base.pop("HOME", None)
     if image is None:
         return replace(context.node, base=base)
@@ -96,10 +97,10 @@ def _root(pod: core.Pod, images: ContainerImages) -> Root:
         return Root("image", images.layers, images.image.config.volumes)
     if is_confined(pod) or is_ingress_proxy(pod):
         # A pod whose namespace enforces a Pod Security level, and the node's HTTP proxy for Ingresses, see
-        # only the node's programs and libraries.
+        # only the node's programs and libraries, whose paths `visible_paths` lists.
         return Root("programs", images.layers, shown=visible_paths())
-    # The container sees the node's files: by default below a writable overlay ("node"), or directly and
-    # read-only ("live") if the pod's annotation asks for that.
+    # The container sees the node's files, by default through a writable overlay ("node"). If the pod's
+    # annotation NODE_FILES is "live", they are read-only instead, and later changes on the node show at once.
     return Root("live" if pod.metadata.annotations.get(NODE_FILES) == "live" else "node", images.layers)
 
 
@@ -121,10 +122,13 @@ def _security(pod: core.Pod, container: core.Container, image_user: str, *, of_i
             f"the container needs the id {highest_id}, and /etc/subuid and /etc/subgid give this node's "
             f"agent only those up to {id_count - 1}"
         )
-    # The agent's supplementary groups grant access to devices and to the node's files. They are not mapped
-    # into its user namespace, so setgroups(2) cannot set them: the container must inherit them instead.
-    needs_own_groups = (security.devices and not security.groups) or (not of_image and security.user is None)
-    return replace(security, keeps_groups=True) if id_count and needs_own_groups else security
+    # A container may need the agent's supplementary groups, such as `video`, to open devices or the node's
+    # files. Their gids do not exist in the agent's user namespace, so setgroups(2) would reject them. With
+    # `keeps_groups` the container inherits them from the agent instead.
+    needs_agent_groups = (security.devices and not security.groups) or (
+        not of_image and security.user is None
+    )
+    return replace(security, keeps_groups=True) if id_count and needs_agent_groups else security
 
 
 def container_spec(
@@ -152,13 +156,16 @@ def container_spec(
     check_devices_and_seccomp(security, context.settings.data_dir)
     node = _with_base_variables(pod, context, security)
     if node.kept_image_variables and ports is not None and node.pod_address != node.address:
-        # The pod has its own IP address. Unless the image sets HOST, it becomes the wildcard address, so that
-        # a server that binds to $HOST also listens on localhost. But if the container's command, args or env
-        # values refer to HOST, it becomes the pod's address, as the program may advertise it to other pods.
+        # The pod has its own IP address, so add a default for HOST, which the image's own HOST overrides.
+        # It is the wildcard address, so that a server that binds to $HOST also listens on localhost. If the
+        # word HOST occurs in the container's command, args or env values, as in `--advertise=$(HOST)`, it is
+        # the pod's address instead, because other pods may be told to connect to it.
         variables = {"HOST": image_settings.listening_address(container, node.pod_address), **node.base}
         node = replace(node, base=variables, kept_image_variables=variables)
     # The environment is computed twice: subPathExpr needs it, and it includes the volumes' paths.
-    environment_without_volumes = environment_of(pod, container, node, ports, {}, context.variable_sources)
+    environment_without_volumes = environment_of(
+        pod, container, node, ports, volumes={}, sources=context.variable_sources
+    )
     in_image = image is not None and not is_pushed_folder(image)
     mounts = mounts_of(
         pod,
@@ -197,7 +204,7 @@ def container_spec(
     argv = image_settings.with_image_command(container, config, command_of(container, environment))
     if not argv:
         why = context.why_no_images or "its image has none either"
-        # The message that this node runs only pushed folders already has advice of its own.
+        # ONLY_PUSHED_FOLDERS_MESSAGE already tells the user what to do.
         advice = "" if why == ONLY_PUSHED_FOLDERS_MESSAGE else ": set command"
         raise EnvironmentFailure(f"container {container.name} has no command, and {why}{advice}")
     default_directory = context.settings.working_directory if image is None else (config.working_dir or "/")
@@ -237,8 +244,8 @@ def container_spec(
 def _covers_service_account(mounts: Sequence[VolumeMount], in_image: bool) -> bool:
     """Whether a volume is mounted at the path of the ServiceAccount token, which is then not mounted.
 
-    In a container on the node's files, a volume at a parent directory counts too, unless it is an emptyDir
-    (whose `kind` is "disk" or "memory").
+    If `in_image` is false, the token is also left out when a volume is mounted above that path, for example
+    at /var/run/secrets, unless that volume is an emptyDir (whose `kind` is "disk" or "memory").
     """
     for mount in mounts:
         target = os.path.normpath(f"/{mount.target.lstrip('/')}").rstrip("/")

@@ -1,13 +1,14 @@
 """Enforces the node's lease, which fences pods that must never run on two nodes at once.
 
 The lease is the promise of the masters (the control plane) not to start this node's pods elsewhere until a
-certain time. A pod with the annotation `orchestra.dev/at-most-one` is "leased": it runs only while the node
-holds the lease.
+certain time. It is not a Kubernetes Lease object. A pod with the annotation `orchestra.dev/at-most-one` is
+"leased": it runs only while the node holds the lease.
 
 Each heartbeat that a master acknowledges renews the lease. Shortly before it expires, the node agent stops
-the leased pods gracefully. When it expires, the master may replace the pods on other nodes, and the *spawner*
-kills their remaining processes. The spawner is a separate process, the parent of all containers, and
-`Runtime` is its client. It enforces the expiry even if the agent is dead. All times are by CLOCK_BOOTTIME.
+the leased pods gracefully. When it expires, the master may replace the pods on other nodes.
+
+Containers are started by the *spawner*, a process that keeps running if the agent dies. The agent calls it
+through `Runtime`. At the expiry, the spawner kills any leased pod that is left. Times are by CLOCK_BOOTTIME.
 """
 
 import asyncio
@@ -35,8 +36,8 @@ class NodeLease:
         self, session: MasterSession, runtime: Runtime, registry: PodRegistry, until_ns: int
     ) -> None:
         self._session = session
-        # The state of the agent's session with a master. Its `version` increases at each change, and its
-        # `lease_wanted` is whether the heartbeats ask for a lease.
+        # Holds the lease as the masters have granted it: its expiry (`lease_until_ns`), and whether the
+        # heartbeats ask for one (`lease_wanted`). Its `version` increases at each change.
         self._registration = session.registration
         self._runtime = runtime
         self._registry = registry
@@ -69,7 +70,7 @@ class NodeLease:
             if registration.lease_until_ns > self._enforced_ns:
                 await self._runtime.set_lease(registration.lease_until_ns)
                 self._enforced_ns = registration.lease_until_ns
-                # This counts as a change of the registration, and so wakes `wait_until_held`.
+                # This increments `version`, and so wakes `wait_until_held`.
                 registration.notify()
                 continue
             # The graceful stop begins when a third of the lease's duration is left.

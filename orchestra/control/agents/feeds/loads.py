@@ -21,10 +21,10 @@ from orchestra.pb import agent_v1_pb2 as agent
 GATHER_SECONDS: Final = 0.1
 # The interval between queries, which is that of Kubernetes' metrics-server.
 POLL_SECONDS: Final = 15
-# The pause between the queries to two nodes. It is short, so that all nodes measure nearly the same period.
+# The pause between the queries to two nodes. It is short, so that all pods are measured at about one time.
 NODE_SECONDS: Final = 0.001
-# An agent of Orchestra 0.4.0 cannot follow pods. It is polled for the usage of all its pods, through
-# `UsageQueries`. This is the interval between its first two polls.
+# Agents of the old release 0.4.0 accept no list of followed pods, so `_poll` asks them for all pods' usage.
+# Their first answer is only a baseline, so the second query follows after this time instead of POLL_SECONDS.
 FIRST_POLL_SECONDS: Final = 5
 
 
@@ -41,9 +41,8 @@ class LoadFeed:
         self._following: dict[str, AgentSession] = {}
         # The task that queries these sessions periodically.
         self._query_task: asyncio.Task[None] | None = None
-        # Passes reports on to PodLoads. When one pod's load jumps, it measures all pods of that autoscaler
-        # again. Otherwise requests that have shifted from pod A to pod B would be counted twice: in A's old
-        # measurement and in B's new one.
+        # Passes reports on to PodLoads. If one pod's load has risen sharply, it first gets new measurements
+        # of that autoscaler's other pods, because their load may have dropped by the same amount.
         self._resampler = LoadResampler(loads, sessions)
         # PodLoads calls this with a node's name when the set of followed pods on that node changes.
         loads.on_followed = self._changed

@@ -6,8 +6,8 @@ decide each step, and this module collects their inputs and makes the writes. A 
 write (`verb` and `obj`) and one Kubernetes Event to record.
 
 `VolumeCaches` has the informers of pods, claims, volumes and StorageClasses. Its `volumes_for` returns the
-volumes whose claimRef names a claim, and `claims_for` the claims whose volumeName names a volume. Given
-`UNBOUND`, they return the volumes that name no claim, and the claims that name no volume.
+volumes whose claimRef names a claim, and `claims_for` the claims whose volumeName names a volume. The special
+argument `UNBOUND` selects the volumes with an empty claimRef, or the claims with an empty volumeName.
 """
 
 from collections.abc import Iterable
@@ -105,8 +105,8 @@ class BinderReconciler:
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         if new is None:
-            # An annotation on a volume tells the nodes that have its data to erase it. The volume's deletion
-            # waits for those nodes, except deleted ones, so it may be able to finish now.
+            # Before Orchestra deletes a volume that it has provisioned, it marks the volume for erasure, and
+            # waits for the nodes to erase its directory. A deleted node is no longer waited for.
             self._enqueue(
                 [volume for volume in self._caches.volumes.list() if volumes.is_marked_for_erasure(volume)]
             )
@@ -137,7 +137,9 @@ class BinderReconciler:
                 # `unchanged` makes the object's resourceVersion a precondition.
                 await self._writes.delete(key, step.obj, unchanged=True)
             else:
-                await self._writes.update(key, step.obj, "status" if step.verb == "status" else "")
+                await self._writes.update(
+                    key, step.obj, subresource="status" if step.verb == "status" else ""
+                )
         if step.event is not None:
             self._recorder.record(obj, *step.event)
         return ReconcileResult(requeue_after_ns=0) if step.verb else DONE
@@ -155,7 +157,8 @@ class BinderReconciler:
             named = await self._read_from_store(PERSISTENT_VOLUME, "", name)
         pods = caches.pods_using(claim_key(claim))
         users = [pod for pod in pods if _claims_in_use(pod)]
-        # A pod with a preset nodeName bypasses the scheduler, so its claim gets no selected-node annotation.
+        # The scheduler puts its chosen node into the claim's annotation SELECTED_NODE. A pod that was created
+        # with a nodeName bypasses the scheduler, so the pods are looked at first.
         node = users[0].spec.nodeName if users else claim.metadata.annotations.get(volumes.SELECTED_NODE, "")
         observed = ClaimObserved(
             named_volume=named,
@@ -163,8 +166,8 @@ class BinderReconciler:
             reserved=caches.volumes_for(claim_key(claim)),
             free=() if name else caches.volumes_for(UNBOUND),
             storage_class=caches.class_of(claim),
-            # A claim that was created before there was a default class gets it only when a pod needs the
-            # claim.
+            # The StorageClass to assign if the claim has none. Unlike in Kubernetes, an existing claim is
+            # assigned the default class only once a pod refers to the claim.
             default_class=default_class(caches.classes.list()) if pods else "",
             node=self._nodes.get("", node),
             users=[pod.metadata.name for pod in users],
@@ -172,7 +175,7 @@ class BinderReconciler:
         return plan_claim(claim, observed)
 
     async def _plan_volume(self, volume: storage.PersistentVolume) -> BinderStep:
-        # The nodes that have the volume's data or a copy of it, and whose Node objects still exist.
+        # Orchestra can copy a volume's directory to further nodes. `holders` names all nodes that store it.
         nodes = [node for node in volumes.holders(volume) if self._nodes.get("", node) is not None]
         return plan_volume(volume, await self._claim_of(volume.spec.claimRef), nodes, self._clock.wall_ns())
 

@@ -28,7 +28,7 @@ def _base64(data: bytes) -> str:
 
 
 def describe_certificate(checked: CheckedCertificate, issuer: str) -> CurrentCertificate:
-    """Returns the fields of a certificate that decide on its renewal.
+    """Returns what is needed to decide when to renew a certificate: its hosts, issuer, validity and ID.
 
     `checked` is the validated content of a TLS Secret, and its `names` are the certificate's DNS names.
     """
@@ -37,7 +37,8 @@ def describe_certificate(checked: CheckedCertificate, issuer: str) -> CurrentCer
     keys = (
         it.value.key_identifier for it in leaf.extensions if isinstance(it.value, x509.AuthorityKeyIdentifier)
     )
-    # The certificate's ID in RFC 9773, §4.1: the authority key identifier and the serial number.
+    # The certificate's ID in RFC 9773, §4.1: the authority key identifier and the serial number. Each is
+    # normally at most 20 bytes long, so the cut at 64 only limits the ID of an abnormal certificate.
     renewal_id = f"{_base64((next(keys, None) or b'')[:64])}.{_base64(serial[:64])}"
     return CurrentCertificate(
         checked.names, issuer, int(leaf.not_valid_before_utc.timestamp()), checked.not_after, renewal_id

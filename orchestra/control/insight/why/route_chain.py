@@ -6,14 +6,14 @@ checks are those of `route_checks/`, which the dashboard's overview runs too.
 
 An "entry" is an Ingress, a Gateway or a Gateway API route, such as an HTTPRoute. It `is_ours` if Orchestra's
 proxy serves it, and not another controller. An "observation" is the result of one check, with one of the
-states below. It `is_problem` if it is BAD, or if it is BUSY and not marked as harmless or temporary.
+states below. Its `is_problem` is true for BAD, and for BUSY unless the check has set its flag `is_minor`.
 
 An explanation is a tree, stored as a list of "steps" with their depth. A step's `ref` names its object. The
 states of a step are WELL (healthy), BUSY (making progress, or a warning), BAD (needs attention) and IDLE
 (only a note). The base class has the list, `_steps`, and `_find`, which gets an object from an informer.
 
-`yield_if_due(for_response=True)` lets other tasks run if building API responses has taken too long in this
-iteration of the event loop.
+`yield_if_due` keeps long loops from blocking the event loop: it lets other tasks run once a time budget is
+used up. `for_response=True` selects the budget that is shared by all code that builds API responses.
 """
 
 import difflib
@@ -70,8 +70,8 @@ class RouteChain(CauseChain):
     ) -> None:
         """`sources` are the parts of the control plane that the checks read.
 
-        Their `hub` has the informers, and the connections to the nodes. `advise` returns the scheduler's
-        reasons and advice for a pod without a node.
+        `sources.hub` manages the connections to the node agents, and also has the informers. `advise` returns
+        the scheduler's reasons and advice for a pod without a node.
         """
         super().__init__(objects, sources.hub.informers, permissions, advise)
         self._sockets = SocketCache(sources.hub, objects.clock)
@@ -111,9 +111,10 @@ class RouteChain(CauseChain):
                 candidates.append((entry, matches))
         if not candidates:
             raise NotFound(f'no Ingress or route that you may list has the host "{url.host}"')
-        # The matching rule with the highest `rank` gets the request. A match is not certain if it depends on
-        # something that is not evaluated here, such as a regular expression or a header. So show the best
-        # rule that certainly matches, and every rule that may match and ranks at least as high.
+        # The most specific matching rule gets the request: the one with the highest `match.rank`. But a rule
+        # may depend on something that is not evaluated here, such as a regular expression or a header, and
+        # then `is_certain` is false. So show the best certain match, and all matches that rank as high or
+        # higher, since any of them could be the one.
         certain = [match.rank for _, matches in candidates for _, match in matches if match.is_certain]
         best = max(certain, default=())
         chosen = [
@@ -202,9 +203,10 @@ class RouteChain(CauseChain):
     ) -> pb.State.ValueType:
         """Adds the steps for a Service and for its unhealthy pods. Returns the Service's state."""
         step = await self._add_observations(name, observations, depth, start)
-        # At depth 0 the user has asked about this Service, and needs only the permission to get it. To see
-        # more about a Service that was found through another object, the user must be able to list Services.
-        if depth and not await self._permissions.may_list(kinds.SERVICE, name.namespace):
+        # Further details need the permission to list Services, unless the user has asked about this very
+        # Service, which makes it the root of the tree.
+        is_root = depth == 0
+        if not is_root and not await self._permissions.may_list(kinds.SERVICE, name.namespace):
             return step.state
         if (service := self._find(kinds.SERVICE, name.namespace, name.name)) is None:
             names = self._informers.of(kinds.SERVICE).names(name.namespace)[:_NAMES_COMPARED_MAX]
@@ -227,15 +229,15 @@ class RouteChain(CauseChain):
                 first = len(self._steps)
                 self._add_closed_port(service, observations[0], depth + 1)
                 await self._explain_pods(evaluated, depth + 1)
-                # The Service's check may have found only that its pods are not ready yet (BUSY). The steps
-                # for the pods also use their Events, which may show that a pod is failing (BAD).
+                # To the Service's check, a pod that is not ready may look as if it is just starting (BUSY).
+                # `_explain_pods` also reads the pod's Events. If they show a failure, the Service is BAD too.
                 if observations[0].state == pb.BUSY and any(it.state == pb.BAD for it in self._steps[first:]):
                     step.state = pb.BAD
         return step.state
 
     def _add_closed_port(self, service: core.Service, found: Observation, depth: int) -> None:
         """Adds the container that fails to listen on a targetPort. Its log often shows the port it uses."""
-        # `found.pod` names a pod that does not listen on the targetPort. It is "" for any other observation.
+        # Only the observation that a pod does not listen on the targetPort has a pod's name in `found.pod`.
         pod = self._find(kinds.POD, service.metadata.namespace, found.pod) if found.pod else None
         if pod is not None:
             container = next((each for each in pod.spec.containers if each.ports), pod.spec.containers[0])
@@ -305,9 +307,8 @@ async def _matching_rules(entry: EntryPoint, url: QueriedUrl) -> list[tuple[Rout
         ranks = (host_rank(name, url.host, one_label=one_label) for name in names)
         return max((each for each in ranks if each is not None), default=None)
 
-        # Only a Gateway API route has `hosts`. They take its listeners' host names into account, so they are
-        # used instead of the hosts of its rules.
-
+    # A Gateway API route has one list of host names for all its rules. For other entries, `entry.hosts` is
+    # None, and each rule has its own.
     route_rank = None if entry.hosts is None else rank_of(entry.hosts)
     matches: list[tuple[RouteRule, RuleMatch]] | None = None
     for rule in entry.rules:

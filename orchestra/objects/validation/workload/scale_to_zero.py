@@ -31,7 +31,7 @@ from orchestra.pb import core
 if TYPE_CHECKING:
     from orchestra.pb import apps
 
-# The kinds that support scale to zero.
+# The kinds that support scale to zero. `ScalableObject` is the type of an object that has spec.replicas.
 SCALE_TO_ZERO_KINDS: Final[tuple[Kind[ScalableObject], ...]] = (
     DEPLOYMENT,
     STATEFUL_SET,
@@ -110,7 +110,7 @@ def _keys_like_sleep_after(keys: Mapping[str, str]) -> list[str]:
     similar = []
     for key in keys:
         domain, _, name = key.lower().rpartition("/")
-        # This cheap test spares nearly every object the slow comparison, and the import.
+        # Few keys pass this test, so difflib is rarely imported and its slow comparison rarely runs.
         if name.startswith("sl") and (not domain or domain.startswith("orch")):
             from difflib import SequenceMatcher
 

@@ -5,10 +5,10 @@ a key-value store, as a client of etcd's v3 API. `election.py` elects the master
 `presence.py` tracks the running masters, and `compactor.py` trims etcd's history. `addresses_of` parses a URL
 of the form etcd://HOST:PORT,HOST:PORT.
 
-All watches of a process share one etcd watch stream of all keys. On that stream every revision has an event,
-so the newest event shows how far every watch has progressed. (etcd's own progress notifications may overtake
-events before 3.4.25 and 3.5.8.) Since the stream also carries the writes of all other applications, the etcd
-cluster should serve only Orchestra, or few other writes.
+All watches of a process share one etcd watch stream of all keys. That stream sees every write, so after an
+event at revision N, a watch whose own keys have not changed knows that it is up to date as of N. (etcd's
+progress notifications cannot tell that: before 3.4.25 and 3.5.8 they may arrive ahead of earlier events.) The
+stream also carries the writes of other applications, so the etcd cluster should have few or none of those.
 """
 
 from orchestra.store.kv.etcd.compactor import EtcdCompactor

@@ -1,21 +1,20 @@
 """Builds the write requests for custom objects: chooses their version, and computes their managed fields.
 
 The write verbs in `verbs/`, such as patch and apply, call `CustomWriter` for every kind that is not built in.
-A `CustomVersion` is one API version of a CustomResourceDefinition (CRD). The one that a request uses is
-`write_options.view`, and variables that hold it are named `form`. A `WriteScope` is the context in which
-managed fields are recorded: the field manager, the version (`form`), a lookup of the other versions
-(`form_of`), the subresource and the time. The store keeps managed fields in a compressed encoding, which is
-called "packed".
+A `CustomVersion` is one API version of a CustomResourceDefinition (CRD), such as example.com/v1. Both `view`
+(in the write options) and `form` (everywhere else) hold the CustomVersion in which a request is made.
 
-A custom object's `content` is the JSON of all its fields except apiVersion, kind and metadata. `with_version`
-is a setter: it gives a write request its version, its converter and, for an update, the stored object.
+A `WriteScope` is the context in which managed fields are recorded: the field manager, the version, a lookup
+of the other versions (`form_of`), the subresource and the time. The store keeps managed fields in a
+compressed encoding, which is called "packed". A custom object's `content` is the JSON of all its fields
+except apiVersion, kind and metadata.
 
-Each field manager's entry is in the version that the manager used. Updating the entries may therefore need
-the conversion webhook. That is why it happens here, and not in the synchronous step that records the managed
-fields of other writes (`writes/chain.py`).
+Each entry of managedFields lists field paths in the API version that its manager used. Updating the entries
+may therefore call the conversion webhook, which must be awaited. So it happens here, and not in
+`writes/chain.py`, which records the managed fields of built-in kinds synchronously.
 
-`run_in_thread_if_long` and a request's `run_pure_step` call a function. They use a thread for a large object,
-and for a version that `is_slow_to_load`, which means that it has a large schema that is not compiled yet.
+`run_in_thread_if_long` and a request's `run_pure_step` call a function, in a thread if it may be slow. That
+is the case for a large object, and for a version whose large schema is not compiled yet (`is_slow_to_load`).
 """
 
 from collections.abc import Callable
@@ -48,13 +47,13 @@ T = TypeVar("T")
 class CustomWriter:
     """Builds the requests for custom objects on behalf of one `Writer`, the class with the write verbs.
 
-    `kinds` has the current CRDs, and `managers` creates the WriteScope of a write.
+    `kinds` has the current CRDs. `scope_factory` creates the WriteScope of a write.
     """
 
-    def __init__(self, kinds: Registry, converter: Converter, managers: FieldManagers) -> None:
+    def __init__(self, kinds: Registry, converter: Converter, scope_factory: FieldManagers) -> None:
         self._kinds = kinds
         self._converter = converter
-        self._managers = managers
+        self._scope_factory = scope_factory
 
     def with_current_version(
         self, kind: Kind, write_options: WriteOptions, api_version: str = ""
@@ -84,6 +83,7 @@ class CustomWriter:
         """Turns a generic create request into one for a custom object, in the version of its options."""
         write_options = self.with_current_version(generic.kind, generic.write_options)
         form = cast("CustomVersion", write_options.view)
+        # `with_version` sets the request's attributes `form` and `converter`, and returns the same request.
         request: CustomCreate = CustomCreate(
             generic.kind,
             generic.obj,
@@ -127,7 +127,7 @@ class CustomWriter:
         if not is_unconverted:
             # This prunes and defaults the stored object, and converts it to the request's version.
             [old] = await self._converter.served([stored], form)
-        scope = self._managers.scope(kind, subresource, write_options)
+        scope = self._scope_factory.scope(kind, subresource, write_options)
         if is_unconverted:
             new, packed_fields = make(scope, write_options, old)
         else:
@@ -140,7 +140,7 @@ class CustomWriter:
             return None
         request: CustomUpdate = CustomUpdate(
             kind, new, old, subresource, dry_run, write_options, packed_managed_fields=packed_fields
-        ).with_version(form, self._converter, stored)
+        ).with_version(form, self._converter, stored=stored)
         request.is_unconverted = is_unconverted
         await self._default_and_record(request)
         return request
@@ -154,12 +154,12 @@ class CustomWriter:
             return
         new = request.obj
         old = request.old
-        scope = self._managers.scope(request.kind, request.subresource, request.write_options)
+        scope = self._scope_factory.scope(request.kind, request.subresource, request.write_options)
         # Computes the packed managed fields that the object has after this write.
         pack = partial(recording.pack_after_write, new=new, old=old)
         if old is not None and new.content != old.content and request.form.definition.webhook:
-            # If the webhook fails, fall back to computing the managed fields without converting the objects,
-            # as if each field had the same path in all versions.
+            # A failure of the webhook (InternalError) must not fail the write. The last line of this method
+            # then computes the managed fields from the unconverted objects.
             with suppress(InternalError):
                 request.packed_managed_fields = await self.run_with_conversions(scope, request.is_large, pack)
                 return
@@ -170,9 +170,8 @@ class CustomWriter:
     ) -> T:
         """Runs a synchronous step that may convert objects through its scope.
 
-        The step cannot await the webhook. So it is aborted at each conversion that is not cached yet, and is
-        restarted when the webhook has responded. That happens a few times for each API version that appears
-        in the object's managedFields.
+        The step cannot await the webhook. So when it needs a conversion that is not cached, it is aborted,
+        the webhook's result is added to the cache, and the step runs again from its start.
 
         is_long: whether to run the step in a thread.
         Raises: InternalError if a conversion fails.
@@ -235,5 +234,5 @@ class _CachedConversions(CustomVersionForm):
         return self._conversions[key]
 
     def to_stored(self, obj: Any) -> Any:
-        # Labels the object with this version, without converting it.
+        # `adopt` sets the object's apiVersion and kind to this version's. It does not convert the content.
         return self._form.adopt(obj)

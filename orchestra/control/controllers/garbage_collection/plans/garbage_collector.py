@@ -60,6 +60,7 @@ def plan_dependent(observed: DependentObserved) -> DependentPlan:
         return DependentPlan()
     if by_state[OwnerState.PRESENT]:
         return DependentPlan(remove_owners=frozenset(gone))
+    # An owner that waits for this object must also wait for the object's own dependents.
     if by_state[OwnerState.WAITING] and observed.has_dependents:
         return DependentPlan(delete="Foreground")
     if FINALIZER_FOREGROUND in metadata.finalizers:
@@ -77,7 +78,7 @@ class OwnerPlan:
     orphan: tuple[ApiObject, ...] = ()
     # The dependents that the controller puts in its work queue, so that `plan_dependent` is called for them.
     queue: tuple[ApiObject, ...] = ()
-    # The finalizer to remove from the owner afterwards, or "" for none.
+    # The finalizer whose removal lets the owner's deletion finish, or "" to remove none yet.
     finish: str = ""
 
 
@@ -134,8 +135,7 @@ def plan_owner(
         for dependent in dependents
         for reference in dependent.metadata.ownerReferences
     )
-    # A dependent that is already being deleted in the foreground is not queued, because `plan_dependent`
-    # would do nothing with it. Once it is gone, the controller calls `plan_owner` for this owner again.
+    # Skip the dependents whose own foreground deletion has begun: nothing is left to do but to wait for them.
     queue = tuple(dependent for dependent in dependents if not is_deleted_in_foreground(dependent))
     if blocking and not in_cycle(obj, dependents_of):
         return OwnerPlan(queue=queue)

@@ -24,7 +24,8 @@ def garbage_reason(pod: core.Pod, node_exists: bool) -> str | None:
     """Returns why the pod is abandoned, or None if it is not."""
     if pod.spec.nodeName:
         return None if node_exists else f"node {pod.spec.nodeName} {_describe_missing_node(pod)}"
-    # With a grace period of 0, the pod waits only for its finalizers, and another delete would not help.
+    # The collector deletes an abandoned pod with a grace period of 0. A pod that already has that grace
+    # period remains only because of its finalizers, so deleting it again would change nothing.
     if is_deleting(pod) and pod.metadata.deletionGracePeriodSeconds:
         return "it is being deleted and was never bound to a node"
     return None
@@ -35,7 +36,10 @@ def _describe_missing_node(pod: core.Pod) -> str:
 
 
 def _names_its_node(pod: core.Pod) -> bool:
-    """Whether a pod's nodeName comes from its manifest: no scheduler or agent has set its status."""
+    """Whether the pod was created with its nodeName set, instead of being scheduled.
+
+    This is inferred from its status: the scheduler would have added a condition, and an agent a startTime.
+    """
     return not pod.status.conditions and not pod.status.HasField("startTime")
 
 
