@@ -1,7 +1,7 @@
 """Conversion factors for units of time.
 
-They are not in `clock.py`, which imports `time`. Modules that must stay free of I/O and clocks need them too,
-and import-linter forbids those modules to import `time` (see pyproject.toml).
+Do not move them to `clock.py`. It imports `time`, which the import rules in pyproject.toml forbid for some
+users of these constants.
 """
 
 NS_PER_SECOND = 1_000_000_000

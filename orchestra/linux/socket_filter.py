@@ -1,6 +1,6 @@
 """Attaches classic BPF filters to sockets, so that unwanted packets do not wake the reading process.
 
-The node daemon and the control plane server use such filters on their raw, packet and netlink sockets.
+The node agent and the control plane server use such filters on their raw, packet and netlink sockets.
 
 Source: the kernel's Documentation/networking/filter.rst.
 """
@@ -18,7 +18,8 @@ LOAD_BYTE = 0x30  # ldb [k]
 LOAD_HALF = 0x28  # ldh [k], which loads 16 bits
 JUMP_IF_EQUAL = 0x15  # jeq #k
 RETURN = 0x06  # ret #k, which accepts the first k bytes of the packet, or drops the packet if k is 0
-# The next two set the index register x to the offset of the IP payload, for LOAD_PAYLOAD_HALF.
+# SET_PAYLOAD_OFFSET or FIND_IPV4_PAYLOAD puts the offset of the IP payload into the index register x.
+# LOAD_PAYLOAD_HALF then reads relative to it.
 SET_PAYLOAD_OFFSET = 0x01  # ldx #k
 FIND_IPV4_PAYLOAD = 0xB1  # ldxb 4*([k]&0xf), which is the length of the IPv4 header at offset k
 LOAD_PAYLOAD_HALF = 0x48  # ldh [x + k]

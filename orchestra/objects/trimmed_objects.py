@@ -17,7 +17,7 @@ from orchestra.objects.ownership.last_applied import LAST_APPLIED
 if TYPE_CHECKING:
     from orchestra.pb import apiextensions, custom
 
-# The schemas of a larger definition take tens of milliseconds to decode.
+# Above this size, decoding the schemas of a CustomResourceDefinition takes tens of milliseconds.
 _LARGE_BYTES: Final = 64 << 10
 
 
@@ -54,7 +54,7 @@ def _schema_cutter() -> Callable[[bytes], bytes]:
         paths += [(*parents, field.name) for field in descriptor.fields if field.name != name]
         descriptor = descriptor.fields_by_name[name].message_type
         parents += (name,)
-    # An excerpter copies only the fields at these paths from an encoded message.
+    # The returned function takes an encoded message, and returns its bytes with only the fields in `paths`.
     return excerpter(message, frozenset(paths))
 
 

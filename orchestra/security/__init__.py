@@ -3,5 +3,5 @@
 `auth` has the authorization rules as pure functions. `pki` has the formats of keys, certificates and tokens.
 `access` applies both to every call that a master (a control plane server) serves; start reading there.
 
-Keep this file free of imports: the node daemons use `auth` and `pki`, and should not have to load `access`.
+Keep this file free of imports, so that the node agent can use `auth` and `pki` without loading `access`.
 """

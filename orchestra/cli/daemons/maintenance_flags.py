@@ -1,8 +1,8 @@
 """The flags of `orchestra master` for unattended node reboots, pod rebalancing, and the node autoscaler.
 
 That command runs a control plane server. The node autoscaler runs a user's program, the provider, to add and
-remove machines. A "shape" is a type of machine that the provider can add, like a node group. It is
-"removable" if its entry in the file of shapes allows the autoscaler to drain and remove unneeded nodes.
+remove machines. A "shape" is a type of machine that the provider can add, like a node group. The file of
+--node-shapes says of each whether it is "removable": whether the autoscaler may remove its unneeded nodes.
 `master_flags.py` includes these flags. The parameter `options` has an attribute with the value of each flag.
 """
 
@@ -23,7 +23,7 @@ FLAGS = (
     ),
     Flag(
         "rebalance-interval",
-        "The interval at which one pod is moved, as long as another node suits a pod better; 0: never.",
+        "Evict at most one pod in each such interval, to spread pods and load more evenly; 0: never.",
         type="duration",
     ),
     Flag(

@@ -18,10 +18,10 @@ from orchestra.base.system.files import kind_of_file
 from orchestra.objects import names
 from orchestra.objects.syntax.encodings import decode_text
 from orchestra.objects.syntax.tree import Unreadable
-from orchestra.objects.validation.config_data import BYTES_MAX
+from orchestra.objects.validation.config_data import BYTES_MAX  # The size limit of a ConfigMap or Secret.
 from orchestra.pb import core
 
-# Replaces digits and vowels that could form words. Source: kubectl's pkg/util/hash.
+# Replaces five hex digits, so that a hash cannot spell an offensive word. Source: kubectl's pkg/util/hash.
 _HASH_LETTERS = str.maketrans("013ae", "ghkmt")
 _HASH_LENGTH = 10
 
@@ -116,8 +116,7 @@ def _folder_entries(folder: Path, warn: Callable[[str], None]) -> Iterator[tuple
         if file.is_symlink() and not file.exists():
             raise UsageError(f'"{file}" is a link to "{file.readlink()}", which does not exist')
         if file.is_dir() and file.name.startswith(".."):
-            # A mounted ConfigMap keeps its versions in `..data` and similar folders, and its keys are links
-            # into those.
+            # `folder` may be a ConfigMap volume. Skip its internal folders, such as `..data`.
             continue
         if not file.is_file():
             # The message names the type of the file, such as "a pipe" or "a device".
@@ -134,7 +133,7 @@ def _folder_entries(folder: Path, warn: Callable[[str], None]) -> Iterator[tuple
 def _read_env_file(path: str, environment: Mapping[str, str]) -> Iterator[tuple[str, str]]:
     """The `NAME=value` lines of an env file. A line with only NAME takes the value from `environment`."""
     try:
-        # The file may be in UTF-8, UTF-16 or UTF-32. Any other encoding raises Unreadable.
+        # `decode_text` accepts UTF-8, UTF-16 and UTF-32, and raises the exception `Unreadable` otherwise.
         text = decode_text(read_file(path))
     except Unreadable as error:
         raise UsageError(f"{path}:{error.line}: {error.message}") from None

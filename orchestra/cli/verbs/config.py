@@ -88,13 +88,15 @@ async def _set_context(session: Session) -> int:
     server = session.options.server if "server" in session.given_flags else None
     namespace = session.options.namespace if "namespace" in session.given_flags else None
     existed = name in config.contexts
-    # This adds or changes the context. None keeps a field's old value.
+    # `with_context` creates the context if it is missing. If `server` or `namespace` is None, it stays as is.
     config = with_context(config, name, server, namespace)
     context = config.contexts[name]
+    # Flags such as --token override the context's credentials.
     credentials = with_credential_flags(credentials_of_context(context), session.options)
-    # The first four fields are the authorities, the client certificate, its key and the token. The other
-    # fields, such as the user of --as, are not stored.
-    _save_context(config, name, Context(context.server, context.namespace, *credentials[:4]))
+    authorities, certificate, key, token = credentials[:4]
+    _save_context(
+        config, name, Context(context.server, context.namespace, authorities, certificate, key, token)
+    )
     session.print_line(f'Context "{name}" {"modified" if existed else "created"}.')
     return 0
 
@@ -106,8 +108,8 @@ def _save_context(config: Config, name: str, context: Context) -> None:
 async def _import_contexts(session: Session) -> int:
     path = session.single_argument("FILE")
     config = load_config()
-    # `load_config` takes the path from this variable. An empty path would mean the default file, so it is
-    # replaced by "/", which cannot be read.
+    # `load_config` takes the path from this variable. For `config import ""` it would read the default file.
+    # Passing the directory "/" makes it fail instead.
     file_config = load_config({"ORCHESTRA_CONFIG": STANDARD_INPUT_PATH if path == "-" else path or "/"})
     if not file_config.contexts:
         raise OrchestraError(
@@ -150,8 +152,9 @@ async def _refresh_authorities(session: Session) -> int:
     context = config.contexts.get(name, Context())
     if not context.authorities:
         raise OrchestraError("the context has no authority to refresh: see `orchestra config get-contexts`")
-    # Credentials from flags and environment variables are ignored: the new CA certificates must come from a
-    # master that the context's own CA certificates verify. `client.authorities()` downloads them.
+    # `client.authorities()` downloads the cluster's CA certificates, which change when the CA is rotated.
+    # Connect with the saved credentials only, so that no flag or environment variable can make the context
+    # trust a server that it did not trust before.
     session.credentials = credentials_of_context(context)
     _save_context(config, name, context._replace(authorities=await session.client.authorities()))
     session.print_line(f'Context "{name}" trusts the cluster\'s current authority.')
@@ -194,7 +197,11 @@ _KUBECONFIG_FLAGS = (
         "The masters' addresses as kubectl reaches them (HOST:PORT,...; default: the cluster's address).",
         type="list",
     ),
-    Flag("direct", "Name only the first master, so that the file needs no credential plugin.", type="bool"),
+    Flag(
+        "direct",
+        "Make kubectl always connect to the first master, and not through a local proxy that picks one.",
+        type="bool",
+    ),
 )
 
 COMMANDS = (

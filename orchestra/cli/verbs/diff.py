@@ -88,7 +88,7 @@ async def _diff(session: Session) -> int:
 
 async def _compare(session: Session) -> int:
     applier = await Applier.read(session)
-    # `applier.objects` are the manifests that -f names, and `loaded.problems` the errors from reading them.
+    # `read` has parsed the files of -f into `applier.objects`. Any errors from that are in `loaded.problems`.
     session.warn_all(applier.loaded.problems)
     failed = bool(applier.loaded.problems)
     # For each object that would change: its file name, its live YAML and its merged YAML.
@@ -99,7 +99,7 @@ async def _compare(session: Session) -> int:
         except (Unavailable, DeadlineExceeded):
             raise
         except (ApiError, Reported) as error:
-            # `Reported` carries the validation errors of the manifest.
+            # `applier.apply` raises the exception `Reported` for an invalid manifest.
             session.warn_all(apply_error_lines(error))
             failed = True
             continue
@@ -134,12 +134,12 @@ async def _fetch_live_and_merged(
     live: ApiObject | None
     for _ in range(_ATTEMPTS_MAX):
         try:
-            live = await session.client.get(
-                kind, request_namespace(kind, obj.metadata.namespace), obj.metadata.name
-            )
+            # The namespace is "" for a cluster-scoped kind.
+            namespace = request_namespace(kind, obj.metadata.namespace)
+            live = await session.client.get(kind, namespace, obj.metadata.name)
         except NotFound:
             live = None
-        merged, _ = await applier.apply(obj, dry_run=True)
+        merged, _outcome = await applier.apply(obj, dry_run=True)
         if live is None or live.metadata.resourceVersion == merged.metadata.resourceVersion:
             break
     return live, merged
@@ -176,6 +176,7 @@ COMMANDS = (
         "Show what apply would change. Exits with 1 if there are differences, with 2 on errors. "
         "$ORCHESTRA_EXTERNAL_DIFF or $KUBECTL_EXTERNAL_DIFF names a program to compare with.",
         "-f FILENAME [options]",
+        # MANAGED_FIELDS is the flag --show-managed-fields.
         (FILENAME, RECURSIVE, SELECTOR, MANAGED_FIELDS, FIELD_MANAGER, SERVER_SIDE, FORCE_CONFLICTS),
         """
         orchestra diff -f web.yaml

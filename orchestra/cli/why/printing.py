@@ -1,31 +1,31 @@
 """Formats the answer of `orchestra why` about scheduling: as full text, in a short form, and as JSON data.
 
-The command says on which nodes pods would be placed, or why they get none. The answer comes from a simulation
-of the scheduler. Its parts, as this module uses them:
+The command says on which nodes pods would be placed, or why they get none. It simulates the scheduler, and
+passes this module a `SchedulingResult` (`result`), which contains a `SchedulingExplanation` (`answer`):
 
 - `result.asked` is the object that the user has named: a pod if `result.is_about_pod`, or else a workload.
-  `result.hidden` has the kinds that the user may not list. With hidden kinds, the simulation is incomplete
-  and much of it is not shown. `result.fits` is whether each of the pods has a node or would get one, or None
-  if that is unknown.
-- `answer.subject` has that object's pods: `placed` on nodes, `waiting`, or `outdated` (of an older template).
-  A "draft" is a pod that does not exist yet and was built from the template.
+  `result.fits` is whether each of its pods has a node or would get one, or None if that is unknown.
+- `result.hidden` names the resources, such as "nodes", that RBAC forbids the user to list. If there are any,
+  the simulation lacks those objects, so its placements, scores and advice are left out of the text.
+- `answer.subject` has the named object's pods: `placed` on nodes, `waiting`, or `outdated` (of an older
+  template). A "draft" is a pod that does not exist yet and was built from the template.
 - `answer.outcome` has the simulated placements, each with its preemption victims.
-- `answer.pod` is the one pod that is explained in detail. It "is stuck" if it gets no node. `shape` has its
-  resource requests. `holds` are the reasons that keep it off all nodes, such as scheduling gates or a quota.
-  `preemption` is a sentence on whether preemption would help it.
+- `answer.pod` is the one pod that is explained in detail, and `answer.is_stuck` means that it gets no node.
+  `answer.shape` has its resource requests. `answer.holds` lists what blocks it regardless of the node, such
+  as a scheduling gate or a quota. `answer.preemption` is a sentence on whether preemption would help it.
 - `answer.nodes` has each node's reasons for rejecting that pod, or its scores by plugin. The nodes that fit
-  come first, by descending score. The "nearest" node comes closest to fitting. Nodes with the same sorts of
-  reasons, or the same scores, have the same `similarity_key`.
-- For a DaemonSet, `answer.nodes` has only the node that `answer.pod` is meant for. `answer.others` are the
-  remaining nodes that get no pod, because the pod template does not fit them.
+  come first, by descending score. The "nearest" node is the rejecting node that comes closest to fitting.
+  Nodes with the same sorts of reasons, or the same scores, have the same `similarity_key`.
+- A DaemonSet's pod is tied to one node, so `answer.nodes` then has only that node. `answer.others` has the
+  other nodes that reject the DaemonSet's pods, with their reasons. For other workloads it is empty.
 - A reason has a category (`kind`), the resource, taint or label that it is about (`key`), and the `pods` that
   cause it. For a resource, it has the amount that the pod requests (`asked`) and the amount that is `free`.
-- `answer.uses` has the measured usage of the object's running pods, for each resource (such as "cpu") of
-  which a nearest node has too little. `amount` is the highest usage among those pods, and `pods` is how many
+- `answer.uses` helps to spot requests that are too high. If the pod is rejected for lack of cpu, then
+  `uses["cpu"].amount` is the most that one of the workload's running pods really uses, and `pods` is how many
   were measured. `is_peak` means that it is the maximum since they started, and not just the current usage.
 - `answer.advice` has the alternative sets of changes that would help. The `outcome.placed` of each is the
   number of the object's pods that have a node after those changes. `answer.is_cut_short` means that the
-  search for advice stopped at its work limit.
+  search for advice gave up before it had tried everything.
 
 A parameter `namespace` is the user's default namespace, which suggested commands need not name. `target_of`
 returns an object's name as commands take it, such as `deployment/web`. `align` pads tab-separated columns.
@@ -84,15 +84,17 @@ def short_lines(result: SchedulingResult, namespace: str) -> list[str]:
     answer = result.answer
     if not answer.is_stuck or result.hidden:
         return []
-    lines = [f"{_pod_name(answer)} gets no node: {describe_obstacle(answer)}."]
+    why_no_node = describe_obstacle(answer)
+    lines = [f"{_pod_name(answer)} gets no node: {why_no_node}."]
     for advice in answer.advice[:1]:
         sentence, commands = describe_advice(answer, advice, namespace)
         lines += [f"  {sentence}", *(f"    {command}" for command in commands)]
     metadata = result.asked.metadata
     namespace_flags = ["-n", metadata.namespace] if metadata.namespace != namespace else []
-    # `subject.flags` repeats the user's command-line flags that select a cluster, such as --context.
-    where = [*namespace_flags, *answer.subject.flags]
-    return [*lines, f"  See: {shlex.join(['orchestra', 'why', target_of(result.asked), *where])}"]
+    # The suggested command repeats flags such as --context, so that it reaches the same cluster.
+    cluster_flags = answer.subject.flags
+    command_line = ["orchestra", "why", target_of(result.asked), *namespace_flags, *cluster_flags]
+    return [*lines, f"  See: {shlex.join(command_line)}"]
 
 
 def answer_data(result: SchedulingResult, namespace: str) -> dict[str, Any]:
@@ -210,7 +212,7 @@ def _permission_lines(result: SchedulingResult) -> list[str]:
     lines = []
     if message:
         lines.append(f"The scheduler reports: {message}")
-    # The message of an Event in which the cluster's scheduler has named the node closest to fitting the pod.
+    # Orchestra's scheduler records an Event that names a pending pod's nearest node. This is its message.
     if result.event:
         lines.append(result.event)
     lines.append(f"You may not list {hidden}. The whole answer and its advice need that.")

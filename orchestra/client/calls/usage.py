@@ -9,8 +9,8 @@ from orchestra.pb import metrics_v1_pb2 as metrics
 class UsageCalls:
     """A base class of `Client`, the Python client of the cluster's gRPC API.
 
-    `_connection.unary` makes a call with retries. Its first argument picks the method from the gRPC stubs of
-    an endpoint (one API server). `write=False` says that the call changes nothing, and so may be repeated.
+    `_connection.unary` makes a call with retries. Its first argument is a function that returns the gRPC
+    method to call on an API server (`endpoint`). `write=False` marks a read, which is safe to repeat.
     """
 
     _connection: Connection
@@ -39,8 +39,8 @@ class UsageCalls:
     ) -> metrics.PodsResponse:
         """Returns the usage of running pods and their containers.
 
-        The call can take a second, because a node computes CPU usage from two readings at least that far
-        apart.
+        The call can take a second: CPU usage is a rate, so a node may have to read its counters, wait a
+        second, and read them again.
 
         Raises: NotFound for an unknown name.
         """

@@ -5,7 +5,7 @@ their objects' rules ("routes") into the table. The class `Edge` in `context.py`
 changes out and sends them to the nodes' proxies. The terms are those of `routes_v1.proto`:
 
 - A source is an object that defines routes. Its name is KIND/NAMESPACE/NAME.
-- A front is a port on which the proxies listen, either at the nodes' addresses or at a Gateway's own address.
+- A front is a listening port of the proxies: either on every node's address, or on one Gateway's address.
 - A host is the list of rules for one host name at one front. Several sources may contribute to it.
 - A piece is the unit in which the table is sent: one front, one host or one certificate.
 
@@ -50,7 +50,7 @@ def node_front_name(port: int) -> str:
 
 
 def parent_wildcard(host: str) -> str:
-    """Returns the wildcard that covers a host name, such as "*.b.c" for "a.b.c". A wildcard covers itself."""
+    """Replaces a host name's first label with "*". Both "a.b.c" and "*.b.c" give "*.b.c"."""
     return f"*.{host.partition('.')[2]}"
 
 
@@ -63,7 +63,8 @@ class Tier(IntEnum):
     ROUTE = 1
     # Fallbacks, such as an Ingress's default backend.
     DEFAULT = 2
-    # The default backend of an Ingress with rules, for the host names that the Ingress does not list.
+    # The default backend for all host names, if its Ingress also has rules. It thus loses to that of an
+    # Ingress which has nothing but a default backend.
     LAST = 3
 
 
@@ -79,17 +80,20 @@ class RankedRule(NamedTuple):
     encoded: bytes
     # The rule's path, or the literal text with which its regular expression begins.
     start: str
-    # Whether this is a substitute for a user's rule that has an invalid regular expression. It matches every
-    # request that the user may have meant, and answers with an error, so that none reaches another backend.
+    # If a user's rule has an invalid regular expression, the controller puts a "widened" rule in its place.
+    # That rule matches a superset of the paths that the user may have meant, and answers with an HTTP error.
+    # Simply dropping the user's rule would send its requests to another backend.
     is_widened: bool
 
 
 def rank_rule(rule: routes.Rule, tier: Tier = Tier.ROUTE, *, widens: str | None = None) -> RankedRule:
     """Ranks a rule by the Gateway API's precedence: exact path, longest prefix, method, headers, parameters.
 
-    A regular expression ranks just before the literal prefix with which it begins.
-    widens: the path as the user wrote it, if `rule` is a substitute (see `RankedRule.is_widened`). Of two
-        regular expressions with the same prefix the longer comes first, and `len(widens)` is used for that.
+    A regular expression ranks just before a prefix rule for its literal start: `/api/.*` before `/api`. Of
+    two expressions with the same start, the longer comes first.
+
+    widens: if `rule` is widened (see `RankedRule.is_widened`), the user's original expression. Its length is
+        used for the rank in place of the length of the expression in `rule`.
     """
     path = rule.path
     if path.type == routes.Match.PATTERN:
@@ -118,7 +122,7 @@ def rank_rule(rule: routes.Rule, tier: Tier = Tier.ROUTE, *, widens: str | None 
 
 
 def _normalize_path(path: routes.Match) -> routes.Match:
-    """Decodes a path as the proxy does, so that another spelling does not outrank an older rule."""
+    """Decodes a path as the proxy does. Otherwise `/%61` would count as longer than `/a`, and outrank it."""
     value = re.sub(r"[/\\]+", "/", unquote(path.value))
     return routes.Match(
         type=path.type, value=value.rstrip("/") if path.type == routes.Match.PREFIX else value
@@ -141,7 +145,8 @@ class HostPart(NamedTuple):
     rules: Sequence[RankedRule] = ()
     # The name of the host's certificate, or "". If several sources name one, the oldest source wins.
     certificate: str = ""
-    # If true, a request that matches no rule of this host is not tried against less specific hosts.
+    # If true, a request for a.b.c that matches no rule of this host does not fall back to those of *.b.c or
+    # "".
     ends_search: bool = False
 
 
@@ -315,7 +320,7 @@ class RouteTable:
         )
 
     def take_changes(self, work: int) -> list[PieceChange]:
-        """Returns the next changes, and stops after about `work` rules and pieces.
+        """Returns the next batch of changes. `work` roughly limits its size: each piece and rule counts as 1.
 
         A returned piece may be the same as before. A certificate is added before the pieces that refer to it,
         and removed after them.
@@ -405,7 +410,7 @@ def _merge_host_parts(
     winners: dict[bytes, tuple[tuple[int, ...], str]] = {}
     for rank, rule, source in sorted(candidates, key=itemgetter(0)):
         if rule.is_widened:
-            # Its match conditions are generated, so it is not reported as a conflict with a user's rule.
+            # Skip the conflict check: the user did not write this rule, and could not make sense of a report.
             served.append((rule, source))
         elif (winner := winners.get(rule.match)) is None:
             winners[rule.match] = rank, source
@@ -414,8 +419,9 @@ def _merge_host_parts(
             # Only equal ranks conflict. A rule with a later rank, such as a default backend, is a fallback.
             conflicts.setdefault(source, []).append(RouteConflict(key, winner[1], rule.match))
     if any(rule.is_widened for rule, _ in served):
-        # The substitute for an invalid expression such as `/(` matches every path, and would take all
-        # requests from another namespace's rule for `/`. `serving_order` moves it behind such rules.
+        # The widened rule for an invalid expression such as `/(` matches every path. It would answer all
+        # requests for another namespace's valid rule `/` with an error. `serving_order` moves a widened rule
+        # behind each valid rule of another namespace that would otherwise get no requests at all.
         outlines = [RuleOutline(source, rule.start, rule.is_widened) for rule, source in served]
         served = [served[index] for index in serving_order(outlines)]
     body = b"".join([host.SerializeToString(), *(rule.encoded for rule, _ in served)])

@@ -1,11 +1,11 @@
-"""The registry of the kinds that one master serves at the moment, built-in and custom.
+"""The registry of the kinds that this API server currently serves, built-in and custom.
 
 The APIs look up the resource of each request in it, and build discovery from it. Custom kinds are added and
-removed as their CustomResourceDefinitions change, and a `KindDefinition` has the API versions of one of them.
+removed as their CustomResourceDefinitions change. A `KindDefinition` is a parsed CustomResourceDefinition.
 
-A "stored kind" (a `Kind`) is a type of object as the store keeps it. A "form" of it, also called a resource
-(a `Resource`), is one API group and version in which it is served. A stored kind can have several forms, and
-each form's attribute `stored` is that `Kind`.
+A "stored kind" (class `Kind`) is a type of object as the store keeps it, such as HorizontalPodAutoscaler. A
+"form" or "resource" (class `Resource`) is that kind in one API group and version, such as autoscaling/v1 or
+autoscaling/v2. A form's attribute `stored` is its `Kind`.
 """
 
 import re
@@ -16,7 +16,7 @@ from orchestra.objects.kinds import KINDS, Kind
 from orchestra.objects.kinds.added import KindDefinition
 from orchestra.objects.kinds.resources import Resource, built_in
 
-# Kubernetes' order of groups in discovery. A client takes the first resource that has an ambiguous name.
+# Kubernetes' order of groups in discovery. If two groups have a resource of one name, kubectl uses the first.
 GROUP_ORDER = (
     "",
     "apiregistration.k8s.io",
@@ -104,8 +104,6 @@ class Registry:
 
     def add(self, definition: KindDefinition) -> None:
         """Serves a custom kind. A second call for the same kind replaces its forms.
-
-        The API server, which subscribes with `follow`, then ends the clients' watches of that kind.
 
         Raises: AlreadyExists if another kind in its group has the same plural or the same kind name.
         """

@@ -25,5 +25,5 @@ class ClusterRoleBindingStrategy(role_binding.RoleBindingStrategy):
     docs = DOCS
 
 
-# `strategy.strategy_of` finds a kind's strategy under this name.
+# `strategy_of` in `strategy.py` looks up this variable by its name.
 STRATEGY = ClusterRoleBindingStrategy()

@@ -1,12 +1,12 @@
-"""The API strategy for ResourceSlice: its rules for writes, and how it is printed.
+"""How the API server validates and prints ResourceSlices: its "strategy" for this kind.
 
 A ResourceSlice lists devices that a driver offers on one node or on several (dynamic resource allocation).
 The base class in `strategy.py` documents each attribute and hook of a strategy.
 
-A violation that is added to `errors.lenient` rejects only writes through the REST API. Writes through
-Orchestra's gRPC API just get a warning, because Orchestra 0.4.0 accepted such objects. `errors.check` applies
-a syntax check from `names` to a value, and returns whether it passes. `check_if_set` does so for an optional
-field of a message.
+A violation that is added to `errors.lenient` rejects only writes through the REST API. Orchestra's own gRPC
+API just returns a warning, to stay compatible with release 0.4.0, which lacked these checks. `errors.check`
+applies a syntax check from `names` to a value, and returns whether it passes. `check_if_set` does so for an
+optional field of a message.
 """
 
 from orchestra.objects import names
@@ -52,7 +52,7 @@ class ResourceSliceStrategy(Strategy[resource.ResourceSlice]):
             errors.required("spec.pool.name")
         for part in filter(None, spec.pool.name.split("/")):
             errors.check("spec.pool.name", part, names.dns_subdomain)
-        errors.at_least("spec.pool.generation", spec.pool.generation, 0)
+        errors.at_least("spec.pool.generation", spec.pool.generation, minimum=0)
         if spec.pool.resourceSliceCount <= 0:
             errors.invalid(
                 "spec.pool.resourceSliceCount", spec.pool.resourceSliceCount, "must be greater than zero"
@@ -99,4 +99,5 @@ class ResourceSliceStrategy(Strategy[resource.ResourceSlice]):
         return [obj.metadata.name, spec.nodeName, spec.driver, spec.pool.name, age(obj.metadata, now_ns)]
 
 
+# `strategy_of` in `strategy.py` looks up this variable by its name.
 STRATEGY = ResourceSliceStrategy()

@@ -1,13 +1,13 @@
 """Makes NetworkPolicy egress rules for the Kubernetes API work with whatever port the masters listen on.
 
-The masters are Orchestra's API servers. A policy sees the port of the Service's endpoint, and not that of the
-Service. For Kubernetes' API server this is 443 at cloud providers and 6443 elsewhere, so Helm charts allow
-those two ports. We therefore let a rule that allows either of them at a master's address also allow that
-master's real port.
+The masters are Orchestra's API servers. Policies are checked after a Service's address has been translated,
+so a rule must allow the API server's own port. In Kubernetes this is 443 at cloud providers and 6443
+elsewhere, so Helm charts allow those two ports. We therefore let a rule that allows either of them at a
+master's address also allow that master's real port.
 
 The leading master (the one that runs the controllers) adds such rules to a policy before it converts the
-policy to the form that the nodes enforce. The module `verdicts`, which evaluates policies for single
-connections, implements the same behavior.
+policy to the form that the nodes enforce. `verdicts.py`, which computes whether the policies allow a given
+connection, must be kept consistent with this.
 """
 
 from collections.abc import Collection
@@ -19,8 +19,8 @@ from orchestra.objects.copying import copy_of
 from orchestra.pb import core, networking
 
 USUAL_API_PORTS: Final = (443, 6443)
-# No cluster has more masters than this. If the Endpoints object `kubernetes` lists more, someone has edited
-# it, and it is ignored. Otherwise each of its entries could add a rule to every policy.
+# The Endpoints object `kubernetes` is ignored if it has more entries than this. No cluster has so many
+# masters, so a user must have written them, and each could add a rule to every policy.
 _SERVERS_MAX: Final = 64
 
 # The IP address of a master, in its shortest form, and the TCP port of its API.

@@ -1,8 +1,8 @@
 """The ingress proxy's part in scale to zero: it holds requests, and measures how long Services are idle.
 
-A Service is asleep while its workload is scaled to zero, and waking it means asking the master that runs the
-controllers to scale the workload up. `request_holder.py` holds the requests meanwhile. The idle times, by
-which that master decides to scale down, come from HAProxy's request counters.
+A Service is asleep while Orchestra has scaled its workload to zero. Waking it means asking the master (the
+control plane server) to scale the workload up. `request_holder.py` holds the requests meanwhile. The idle
+times, by which the master decides to scale down, come from HAProxy's request counters.
 
 A route sends HTTP requests to a `ServicePort`, which is a Service's namespace, name and port number.
 `manager.py` imports this module only once there is a route to a Service that can sleep.
@@ -40,8 +40,8 @@ class SleepingRoutes:
     """Implements scale to zero for the HAProxy whose files are in `folder`.
 
     `waker` sends the master the requests to wake a Service, and the idle times. `catalog` is the node's copy
-    of all Services and EndpointSlices. `counters` reads that HAProxy's request counters. `changed` asks the
-    owner of this object to call `extend_config` again.
+    of all Services and EndpointSlices. `counters` reads that HAProxy's request counters, or returns None if
+    it is not running. `changed` asks the owner of this object to call `extend_config` again.
     """
 
     def __init__(
@@ -52,7 +52,7 @@ class SleepingRoutes:
         counters: Callable[[], Awaitable[RequestCounters | None]],
         changed: Callable[[], None],
     ) -> None:
-        # Limits how many connections wait for a sleeping Service, and calls `_wake` repeatedly while any do.
+        # Counts and limits the connections that wait for a sleeping Service.
         self.held_connections = HeldConnections(self._wake)
         self.holder = RequestHolder(folder, self.held_connections, changed)
         self._waker = waker
@@ -65,7 +65,7 @@ class SleepingRoutes:
         self._last_use = LastUseTracker()
         self._reading = asyncio.Lock()
         self._reader: asyncio.Task[None] | None = None
-        # The waker has several sources of idle times, and reports the shortest time for each Service.
+        # For each Service, the waker reports the shorter of this idle time and that of its cluster IP.
         waker.add_source(self.idle_ms)
 
     def extend_config(
@@ -81,7 +81,8 @@ class SleepingRoutes:
         if self._is_any_awake() and (self._reader is None or self._reader.done()):
             self._reader = asyncio.create_task(self._read_while_awake())
         asleep = {"/".join(key) for key in sleepable.values() if catalog.is_asleep(key)}
-        # `prepare` hides a waking Service's endpoints from HAProxy until a new pod accepts connections.
+        # A woken pod may be ready before it listens on its port. So `prepare` removes a waking Service's
+        # endpoints from the configuration, and its requests stay held, until a test connection succeeds.
         return self.holder.prepare(desired, _with_service_names(sleepable), asleep)
 
     def close(self) -> None:
@@ -97,6 +98,7 @@ class SleepingRoutes:
         if routed and not await self._read():
             return dict.fromkeys(routed, 0)
         now = self._now()
+        # The event loop's time of each Service's last request, by NAMESPACE/NAME.
         used_at = self._last_use.used_at
         return {each: int((now - used_at[each]) * 1000) for each in routed if each in used_at}
 
@@ -127,8 +129,8 @@ class SleepingRoutes:
                 log.debug("cannot read the proxy's counters", why=error)
                 return False
             if counters is not None:
-                # After a reload, old HAProxy workers finish their open requests. For these requests only the
-                # endpoint is known, so the Services' endpoints are needed to tell the Service of each.
+                # After a reload, old HAProxy workers finish their open requests. `counters` has no Service
+                # for these, just the pod addresses that they go to. `record` finds those in `endpoints`.
                 keys = set(self._watched.values()) if counters.old_worker_endpoints else set()
                 endpoints = {"/".join(key): self._endpoints(key) for key in keys}
                 self._last_use.record(counters, _with_service_names(self._watched), endpoints, self._now())

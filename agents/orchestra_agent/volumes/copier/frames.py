@@ -15,12 +15,12 @@ from google.protobuf.message import DecodeError
 from orchestra.base.errors import OrchestraError
 from orchestra.pb.trees_v1_pb2 import Entry, Frame
 
-# The largest frame. A file's Entry has a hash of each block of the file, and this is enough for 2.6 TiB.
+# The largest frame. An Entry has a hash of each block of its file, and reaches this size at a 2.6 TiB file.
 FRAME_BYTES_MAX: Final = 1 << 30
 
 
 class Interrupted(OrchestraError):
-    """The peer has closed the stream. If the peer has failed, its own error is the real cause."""
+    """The peer has closed the stream in the middle of a copy. This side does not learn why."""
 
     def __init__(self) -> None:
         super().__init__("the copy was interrupted")
@@ -70,6 +70,7 @@ class _Recording(FrameStream):
 
     def __init__(self, reader: IO[bytes], writer: IO[bytes]) -> None:
         super().__init__(reader, writer)
+        # The listing of an empty folder: an Entry for the folder itself, and an `end` without a checksum.
         self._answers = [Frame(entry=Entry(mode=stat.S_IFDIR)), Frame(end="")]
 
     def send(self, **fields: Any) -> None:

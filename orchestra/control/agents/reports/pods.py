@@ -1,9 +1,9 @@
-"""Writes the pod reports of an agent (Orchestra's kubelet) to the API, on the leading control plane server.
+"""Writes the pod reports of a node agent (Orchestra's kubelet) to the API. It runs in the control plane.
 
 Unlike a kubelet, an agent does not call the API for its pods. It sends PodReports in its session, a
 long-lived gRPC stream. The session's `PodReportWriter` updates each pod's status, removes a terminating pod
-once it has stopped, and maintains the mirror pods of static pods. `mirrored_hash` returns the hash of the
-static pod that a mirror pod shows, and "" for any other pod.
+once it has stopped, and maintains the mirror pods of static pods. `mirrored_hash(pod)` returns the annotation
+kubernetes.io/config.mirror, which only mirror pods have. It is a hash of the static pod's manifest.
 
 A report has the pod's status. `finished` means that all its processes have ended and its resources are
 released, and `manifest` is set only for a static pod, to the Pod that the node runs.
@@ -148,18 +148,19 @@ class PodReportWriter:
     def begin(self) -> None:
         """Allows run() to write.
 
-        Call it once the node counts as connected. Before that, the node lifecycle controller would mark the
-        pods as not ready again.
+        Call it after the node lifecycle controller has been told that the agent is connected. Until then,
+        that controller would undo the reports by marking the pods as not ready.
         """
         self._begun.set()
 
     async def run(self) -> None:
         """Writes until cancelled, from begin() on."""
         await self._begun.wait()
-        # The author is the identity with which the writes pass admission, here the user system:node:NAME.
+        # The writes pass admission as the user system:node:NAME. The object store calls `waiting` before a
+        # write waits for an admission webhook, so a slow webhook does not use up the write slots.
         author = replace(authors.node_author(self._node), waiting=self._release_write_slot)
-        # This repeats `_step` forever. If a step has to wait for a webhook or for a retry, the next step
-        # starts in a new task, so that other pods' reports are not held up.
+        # This calls `_step` in a loop, normally in one task. When a call has to wait for a webhook or a
+        # retry, a second task takes over the loop, so that other pods' reports are not held up.
         await run_workers(self._step, count=1, author=author)
 
     async def _step(self) -> None:
@@ -183,8 +184,9 @@ class PodReportWriter:
                 self._backoffs.pop(uid, None)
             else:
                 self._pending.setdefault(uid, report)
-                # The delays grow from 50 ms to 2 s.
-                backoff = self._backoffs.setdefault(uid, Backoff(50, 2000, rng=self._objects.rng))
+                backoff = self._backoffs.setdefault(
+                    uid, Backoff(initial_ms=50, limit_ms=2000, rng=self._objects.rng)
+                )
                 # Another worker runs `_step` during this sleep.
                 await sleep_with_replacement(backoff.next_ms() / 1000)
         finally:
@@ -195,8 +197,7 @@ class PodReportWriter:
     def _release_write_slot(self) -> contextlib.AbstractContextManager[None]:
         """Releases the current task's write slot, if it holds one.
 
-        The object store also calls it, as `author.waiting`, before a write waits for an admission webhook, so
-        that a slow webhook does not block other nodes' writes. That hook must return a context manager.
+        It returns an empty context manager only because the `waiting` callback (see `run`) must return one.
         """
         if (task := asyncio.current_task()) in self._slot_holders:
             self._slot_holders.remove(task)
@@ -218,7 +219,7 @@ class PodReportWriter:
                 write_log("cannot write a pod report yet", node=self._node, pod=report.name, why=error)
                 return False
             if isinstance(error, NotFound | Conflict | PreconditionFailed):
-                # The pod was deleted, or replaced by another of the same name. The agent is sent that change.
+                # The pod was deleted, or replaced by another of the same name, so the report is obsolete.
                 self._finished.discard(report.uid)
             else:
                 log.warning("pod report refused", node=self._node, pod=report.name, why=str(error))
@@ -230,7 +231,8 @@ class PodReportWriter:
 
     async def _write(self, report: agent.PodReport) -> None:
         if self._is_proxy(report):
-            # A proxy's replacement has the same name and follows at once, so the writes must stay in order.
+            # When the proxy's pod is replaced, the old and the new pod report at about the same time. Both
+            # have the same mirror pod name, so their writes must stay in order.
             async with self._proxy_writes:
                 # EXEMPT is the API server's own identity, marked as exempt from admission.
                 with authors.writing_as(authors.EXEMPT):
@@ -252,11 +254,10 @@ class PodReportWriter:
     def _is_proxy(self, report: agent.PodReport) -> bool:
         """Whether a report is for one of the static pods that run the node's ingress proxy.
 
-        PROXY and RELAY are the name prefixes of the proxy that serves Ingresses, and of the pod that passes
-        connections to it on a rootless node. Their mirrors skip admission: the proxy runs in any case, so a
-        rejection would only hide it.
+        They are named orchestra-proxy-NODE and, for a helper on rootless nodes, orchestra-relay-NODE. Their
+        mirrors skip admission: the pods run in any case, so a rejection would only hide them.
         """
-        names = (proxy_name(kind, self._node) for kind in (PROXY, RELAY))
+        names = (proxy_name(prefix, self._node) for prefix in (PROXY, RELAY))
         return (
             is_ingress_proxy(report.manifest) and report.namespace == "kube-system" and report.name in names
         )
@@ -280,8 +281,8 @@ class PodReportWriter:
             if report.finished and mirrored_hash(found) != mirrored_hash(wanted):
                 # The mirror shows another version of the static pod than the one that has finished.
                 return
-            # `_write` may have removed the mirror already: when a static pod's file is deleted, the agent
-            # also sends a `finished` report for the mirror pod itself.
+            # The mirror may be gone already. When a static pod's file is deleted, the agent sends a second
+            # `finished` report, with the mirror's uid and no manifest, for which `_write` removes it too.
             with contextlib.suppress(NotFound):
                 await self._remove(report.namespace, report.name, found.metadata.uid)
             found = None

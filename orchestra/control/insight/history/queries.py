@@ -6,8 +6,8 @@ of objects, rollouts and failovers. A failover is the loss or return of a node, 
 control plane process that runs the controllers). A mark's `subject` is the object that it is about, and its
 `application` is the top-level workload to which that object belongs. Times are seconds since the Unix epoch.
 
-`yield_if_due(for_response=True)` lets other tasks run once the work on API responses has used up its share of
-the current event loop iteration. `Attributes` is a permission: verb, API group, resource and namespace.
+`yield_if_due(for_response=True)` lets other tasks run if API responses have taken too much time in this event
+loop iteration. `Attributes` is a permission: verb, API group, resource and namespace.
 """
 
 import math
@@ -47,8 +47,8 @@ async def query_history(
     # `begins` is the earliest time for which the history has data.
     response = pb.HistoryResponse(begins=max(history.begins, now - KEPT_SECONDS), now=now)
     subject: SeriesSubject = name.kind, name.namespace, name.name
-    # Series are keyed without the API group, so a custom kind must not get those of a built-in kind.
-    # `name.workload` is set only if the object is of a built-in workload kind.
+    # A series' key has no API group. Without this check, a custom kind named "Deployment" would get the
+    # series of an apps/v1 Deployment. `name.workload` is set only for the built-in workload kinds.
     is_measured = not name.group or name.workload is not None
     read_usage = Attributes("list", "metrics.k8s.io", "pods" if namespace else "nodes", namespace)
     series = history.series.get(subject) if is_measured else None
@@ -65,19 +65,22 @@ async def query_history(
         is_relevant = name in (about, ObjectName.from_ref(mark.application)) or (
             is_aggregate and namespace in ("", about.namespace)
         )
-        # Failovers are included for any subject, as they may explain its history. But a query about a node
-        # omits other nodes' failovers. `about.name` is empty for a change of the leading master.
-        is_context = mark.type == pb.Mark.FAILOVER and (name.kind != kinds.NODE.kind or not about.name)
-        is_allowed = (is_relevant or is_context) and await _may_see(
+        # A failover may explain the history of any subject, so it is included even if it is about something
+        # else. The exception is that one node's history does not show the loss or return of another node.
+        is_leader_change = not about.name
+        is_background = mark.type == pb.Mark.FAILOVER and (name.kind != kinds.NODE.kind or is_leader_change)
+        is_allowed = (is_relevant or is_background) and await _may_see(
             mark, objects.kinds, permissions, namespace
         )
+        # `is_current` is false for a mark from a namespace that has since been deleted.
         if is_allowed and await lifetimes.is_current(mark):
             found.append(mark)
     # If there are too many marks, Events are dropped first.
     kept = sorted(found, key=lambda mark: mark.type == pb.Mark.EVENT)[:MARKS_MAX]
     for mark in kept:
         await yield_if_due(for_response=True)
-        # A mark lists changed fields as `path: old → new`. For a deleted object, only the paths are kept.
+        # `mark.fields` has lines such as `spec.replicas: 2 → 3`. If the object has since been deleted, this
+        # cuts them down to `spec.replicas`.
         await lifetimes.drop_deleted_values(mark)
     response.marks.extend(sorted(kept, key=lambda mark: -mark.time))
     response.more_marks = len(found) - len(kept)
@@ -89,15 +92,14 @@ async def _may_see(mark: pb.Mark, registry: Registry, permissions: CallerPermiss
     if not mark.HasField("subject"):
         # The mark is about a change of the leading master. MEMBERS is the permission to list the masters.
         return await permissions.has(MEMBERS)
+    # A cluster-scoped subject needs a cluster-wide permission, for which the namespace is "".
+    scope = namespace if mark.subject.namespace else ""
     if mark.type == pb.Mark.EVENT:
-        return await permissions.may_list(kinds.EVENT, namespace if mark.subject.namespace else "")
+        return await permissions.may_list(kinds.EVENT, scope)
     kind = registry.in_group(mark.subject.group, mark.subject.kind)
-    # The registry has all kinds that the cluster serves, built-in or custom.
     if kind is None:
         # The CustomResourceDefinition is gone, so its plural name is unknown. Only a wildcard rule can match.
-        return await permissions.has(
-            Attributes("list", mark.subject.group, "*", mark.subject.namespace and namespace)
-        )
+        return await permissions.has(Attributes("list", mark.subject.group, "*", scope))
     return await permissions.may_list(kind, namespace)
 
 

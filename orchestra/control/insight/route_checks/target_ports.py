@@ -4,10 +4,14 @@ This is part of the diagnosis of why an Ingress or a Gateway API route does not 
 it. A "rule" is a rule of that Ingress or route. A pod is "probed" if its listening sockets have been read,
 and its sockets are "shared" if it uses its node's network.
 
-Each result is an `Observation`. It has a state, which is BAD (requests fail) or BUSY (a warning); a text, in
-which "it" means the Service; the RBAC permissions that a user needs to see the text; advice; and a command.
-A warning `is_minor` if it will probably go away by itself. `cause` classifies the fault, and `pod` names a
-pod that does not listen.
+Each result is an `Observation`, a finding about the Service that is shown to a user. Its arguments are:
+
+- a state: `pb.BAD` if requests fail, or `pb.BUSY`, which despite its name stands for any warning;
+- a text, which calls the Service "it";
+- the RBAC permissions that the user needs to see that text;
+- advice, and a command that carries it out;
+- `is_minor`, for a warning that will probably go away by itself;
+- `cause`, the category of the fault, and `pod`, the name of a pod that does not listen.
 
 `listing` returns the permission to list a kind, and `command` formats an `orchestra` command line.
 """
@@ -29,7 +33,8 @@ from orchestra.objects.traffic.peers import canonical_address, named_ports
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 
-# A targetPort is not suggested if one of the Service's ports has it already. Only this many are checked.
+# A suggested targetPort must not be in use by the Service already. To bound the work for a huge Service, only
+# this many of its ports are compared with the suggestion.
 _PORTS_COMPARED_MAX: Final = 100
 
 
@@ -50,7 +55,7 @@ class ProbedEndpoint(NamedTuple):
 
     @property
     def is_starting(self) -> bool:
-        """Whether a container was younger than GRACE_NS when the sockets were read, so may listen later."""
+        """Whether a container may not listen yet, having run for under GRACE_NS (10 s) when it was probed."""
         statuses = (*self.pod.status.containerStatuses, *self.pod.status.initContainerStatuses)
         started_ns = max((time_ns(each.state.running.startedAt) for each in statuses), default=0)
         return self.pod_sockets.time_ns < started_ns + GRACE_NS
@@ -122,11 +127,12 @@ def not_listening(
         text += f", but {pod_text} listens there only on {listed}, and not on its address {first.address}."
         advice = f"Make the application listen on {wildcard}."
     elif first.pod_sockets.is_shared:
-        # The other sockets belong to the node and to other pods, so they must not be shown to this user.
+        # Do not list the open ports: they include other pods', which the Service's owner must not see.
         text += f", but nothing listens there in {pod_text}, which shares its node's network."
         declared = _declared_ports(first.pod, "TCP")
         if target in declared or isinstance(target, str):
-            # The node may choose the host ports of such a pod, and passes the first in the variable PORT.
+            # Unlike in Kubernetes, the node may assign such a pod other ports than the declared ones. The
+            # container finds the first of them in its environment variable PORT.
             advice = "Make the application listen on the port that the node gives it, as in $PORT."
         else:
             advice, command_line = _suggest_target_port(service, port, declared)

@@ -1,20 +1,22 @@
 """Reads and changes the cluster's Trust record and keyring in place, without I/O.
 
-Both are defined in `trust_v1.proto`. The keyring holds the cluster's secret keys: the authorities' private
-keys, the keys that sign ServiceAccount tokens (`token_keys`), and those that encrypt Secrets (`secret_keys`).
-The Trust record is in the store, and lists the certificate authorities ("authorities") and the masters. The
-masters of a new cluster have to trust each other before the first real authority exists. So each derives the
-same temporary "founding" authority from a token that they were all started with.
+Both are defined in `trust_v1.proto`. The Trust record is in the cluster's store, and lists the certificate
+authorities ("authorities") and the masters (control plane servers). The keyring holds the secret keys: the
+authorities' private keys, the keys that sign ServiceAccount tokens (`token_keys`), and those that encrypt
+Secrets (`secret_keys`).
 
-The *stage* says how far a cluster has moved from open (no TLS, no credentials) to secure. The command
-`orchestra cluster secure` starts that move in a running cluster.
+The masters of a new cluster need TLS between them before they can store a first authority. So they are all
+started with the same token, from which each derives the same temporary "founding" authority.
+
+`trust.stage` is OPEN (no TLS, no credentials), PREPARING, MOVING or SECURE. `orchestra cluster secure` takes
+a running cluster through these stages, and each master confirms the one that it has reached.
 
 Each master registers a public key in the record, and any master that has the keyring encrypts ("wraps") it
-for the others. This one mechanism serves a new cluster, a new master, `orchestra cluster secure` and every
-rotation. If the master that creates the keyring has no file in which to keep its own private key, the record
-holds the keyring unencrypted, in `clear_keyring`.
+for the others. Masters that store everything in an external etcd may have no disk, and would lose their
+private keys at a restart. For such a cluster, the record holds the keyring unencrypted, in `clear_keyring`.
 
-A parameter `members` has the names of the masters in the Raft group. It is empty on an external etcd cluster.
+A parameter `members` has the names of the masters in the Raft group. With an external etcd there is no such
+group, and it is empty.
 """
 
 import os
@@ -33,7 +35,7 @@ from orchestra.security.pki.keys import key_id, new_key, public_key_of, wrap
 # again.
 AUTHORITIES_MAX: Final = 16
 SECRET_KEYS_MAX: Final = 1024
-# How many names of removed masters the record keeps in `former`. Those masters still have the earlier keys.
+# How many names of removed masters the record keeps in `former`, so that they can still be revoked by name.
 _FORMER_MAX: Final = 64
 
 
@@ -155,7 +157,8 @@ def distribute_keys(trust: pb.Trust, keyring: pb.Keyring, members: Collection[st
 def masters_behind(trust: pb.Trust, members: Collection[str]) -> list[str]:
     """Returns the masters that have not confirmed the stage, the newest keyring and the encrypted resources.
 
-    If no master is known yet, it returns the placeholder ["all"], since [] would mean that all are current.
+    Callers take an empty list to mean that every master has confirmed. So if `members` and the record are
+    both empty, the result is ["all"], where "all" is a dummy name.
     """
     current = {
         name

@@ -1,8 +1,8 @@
 """Admission control: the steps that mutate or refuse a write based on other objects in the cluster.
 
 This module lists the built-in plugins in their order. To add one, derive a class from `contract.Plugin` in
-`plugins/`, and add it to `built_in_plugins`. Dynamic admission is in `webhooks/` and `policy/`, and
-`reviewing.py` connects both to a write.
+`plugins/`, and add it to `built_in_plugins`. Admission webhooks are in `webhooks/`, and admission policies in
+`policy/`. `reviewing.py` runs those that match a write.
 
 Source: Kubernetes, "Admission Control".
 """
@@ -41,7 +41,7 @@ from orchestra.store.objects.allocators.node_ports import NodePortAllocator
 def built_in_plugins(
     lookups: LookupCache, ports: NodePortAllocator, addresses: ClusterIpAllocator, suffix: Callable[[], str]
 ) -> tuple[Plugin[Any], ...]:
-    """Returns the plugins that every ObjectStore runs for its writes.
+    """Returns the plugins that run for every write of an API object.
 
     The master (the control plane's server) adds further plugins, such as those that check the caller's
     rights. They run after these, and ResourceQuotas are checked last.
@@ -66,7 +66,8 @@ def built_in_plugins(
         DefaultIngressClass(lookups),
         # Warns if an Ingress names a class that does not exist.
         MissingIngressClass(lookups),
-        # Compiles a policy's or webhook's CEL in a thread, so that validating it does not block the loop.
+        # When an admission policy or a webhook configuration is written, compiles its CEL expressions in a
+        # thread. Validation would otherwise compile them itself, and block the event loop.
         CompiledExpressions(),
         # Refuses ServiceCIDRs with conflicting address ranges.
         ServiceRanges(lookups),

@@ -17,7 +17,7 @@ from orchestra.store.objects.lists.filters import Filter
 
 ChangeType = Literal["ADDED", "MODIFIED", "DELETED"]
 
-# A watch closes a batch of events at this weight, but never splits the events of one revision.
+# A watch sends its events in batches of about this weight. All events of one revision go into the same batch.
 BATCH_BYTES: Final = 128 * 1024
 # The limit on the total weight of the events in a `CachingEventFactory`.
 SHARED_BYTES: Final = 1 << 20
@@ -59,8 +59,8 @@ class ObjectEvent(Generic[ObjectT_co]):
         # The event's serialized forms. The gRPC and REST APIs cache them here, with one key for each
         # encoding, so that watchers with the same encoding share the work.
         self.forms: dict[Hashable, bytes] = {}
-        # For a custom resource: a cache of this event with its object converted to other API versions. The
-        # key is the target version's `serial`, an id that changes with the CustomResourceDefinition.
+        # For a custom resource: caches copies of this event whose object is converted to another API version.
+        # The key is `Resource.serial`, a number that identifies that API version of the custom resource.
         self.versions: dict[int, ObjectEvent] | None = None
         self._kind = kind
         self._decoder = decoder
@@ -72,8 +72,8 @@ class ObjectEvent(Generic[ObjectT_co]):
     @property
     def obj(self) -> ObjectT_co:
         """The object after the change; for DELETED its last state, with the deletion's resourceVersion."""
-        # DELETED bypasses the decoder's cache. If the object has only stopped matching a selector, the cache
-        # has its new state under this key and revision, whereas the event must show the old state.
+        # An object that stops matching a selector is DELETED for this watch, with its old state. The shared
+        # decoder caches by key and revision, and would return the new state. So use one with an empty cache.
         decoder = ObjectDecoder() if self.type == "DELETED" else self._decoder
         return decoder.decode_value(self._kind, self._key, self._value, self.revision)
 
@@ -95,7 +95,7 @@ class ObjectEvent(Generic[ObjectT_co]):
         return self._encoded
 
     def with_object(self, type_: ChangeType, value: bytes) -> "ObjectEvent[ObjectT_co]":
-        """Returns an event for the same change, with other stored bytes and without a previous object."""
+        """Returns a copy of this event with another type and object (`value`), and no `previous`."""
         return ObjectEvent(type_, self._kind, ObjectDecoder(), self._key, value, self.revision, None)
 
     @property
@@ -119,7 +119,7 @@ class ObjectBatch(Generic[ObjectT_co]):
     # The revision from which the watch can be resumed after this batch.
     revision: int
     events: Sequence[ObjectEvent[ObjectT_co]]
-    # Whether this is the last batch of initial events.
+    # Whether this is the last batch of the ADDED events for objects that existed when the watch began.
     initial_end: bool = False
 
 

@@ -2,21 +2,22 @@
 
 `peer_link.py` encodes and `server.py` decodes. This module converts the types of `messages.py`, and leaves
 Raft's own messages to `orchestra.store.raft.encoding`. The member ids of the sender (`frm`) and the receiver
-(`to`) are not encoded, because the gRPC stream identifies them. Some fields have another name in
-`raft_v1.proto`, which cannot change.
+(`to`) are not encoded, because the gRPC stream identifies them. Some protobuf fields keep older names for
+compatibility, such as `life` for `incarnation`.
 
 - `Propose` forwards a follower's writes ("commands") to the Raft leader. Each has a sequence number, by which
   the leader detects duplicates. The sender will never resend one below `lowest_pending_sequence`, so the
   leader can forget those. The `incarnation` identifies one run of the sender's process.
 - `ProposeRefused` says that the leader has not appended these commands, and that the sender should resend
   them shortly. The only reason at present is that the leader is busy, so `busy` is always true.
-- `LeaderRequest` and `LeaderResponse` carry what only the leader can answer, such as a lease renewal.
+- `LeaderRequest` and `LeaderResponse` carry calls that only the leader can answer, such as renewing an etcd
+  lease.
 - `LatencyProbe` and `LatencyEcho` measure round-trip times, to find the member that is best placed to lead.
   `sent_us` is when the probe was sent, in microseconds of the probing member's monotonic clock.
-  `latency_us` is how long the message's sender needs to hear back from a majority, or 0 if unknown. With
-  three voters, that is its round-trip time to the nearer of the other two. `slow_write_ms` is the duration of
-  the sender's slowest recent write of the log if its disk is slow, and otherwise 0.
-- `Busy` says that the sender is alive, but too overloaded to send heartbeats.
+  `latency_us` says how fast the message's sender could commit as the leader: the time in which a majority
+  answers it, or 0 if unknown. With three voters, that is its round-trip time to the nearer of the other two.
+  `slow_write_ms` is the duration of the sender's slowest recent log write if its disk is slow, and else 0.
+- `Busy` says that the sender is alive, but too overloaded to send heartbeats. It has its own RPC.
 """
 
 from collections.abc import Sequence

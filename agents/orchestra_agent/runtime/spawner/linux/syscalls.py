@@ -1,7 +1,7 @@
 """Linux system calls that Python's standard library lacks, through ctypes. They raise OSError on failure.
 
-os.unshare and os.setns only came with Python 3.12. conda's Python is built for old systems, and also lacks
-memfd_create and the calls on pidfds.
+Some are missing only in certain Pythons: os.unshare and os.setns before 3.12, and memfd_create and the pidfd
+calls in builds for old Linux systems, such as those of the conda package manager.
 """
 
 import ctypes
@@ -53,7 +53,7 @@ _SYS_MOVE_MOUNT = 429
 _SYS_MOUNT_SETATTR = 442
 _SYS_PIDFD_SEND_SIGNAL = 424
 _SYS_PIDFD_OPEN = 434
-# (the number for 32-bit programs, the number for 64-bit programs), by prefixes of the machine's name.
+# Maps prefixes of `uname -m` to the system call's numbers for (32-bit programs, 64-bit programs).
 _SYS_BPF = {("x86_64", "i686"): (357, 321), ("aarch64", "arm"): (386, 280), ("riscv",): (280, 280)}
 _SYS_KEYCTL = {("x86_64", "i686"): (288, 250), ("aarch64", "arm"): (311, 219), ("riscv",): (219, 219)}
 _KEYCTL_JOIN_SESSION_KEYRING = 1
@@ -86,7 +86,7 @@ _libc.sethostname.argtypes = (ctypes.c_char_p, ctypes.c_size_t)
 _libc.capget.argtypes = (ctypes.c_char_p, ctypes.c_char_p)
 _libc.capset.argtypes = (ctypes.c_char_p, ctypes.c_char_p)
 
-# The buffer for capget. It is created once, because ctypes makes a new type for each size, which is slow.
+# The buffer that capget(2) fills. It is created once, because the first creation of such a buffer is slow.
 _capabilities = ctypes.create_string_buffer(24)
 
 
@@ -183,10 +183,10 @@ def attach_mount(fd: int, mount_point: str) -> None:
 
 
 def map_ids(fd: int, user_namespace: int) -> None:
-    """Makes a mount from `clone_mount` ID-mapped, with the mapping of the open namespace `user_namespace`.
+    """Turns `fd`, from `clone_mount`, into an ID-mapped mount. See mount_setattr(2).
 
-    A file that belongs to uid 1000 on the disk then belongs to uid 1000 for the processes in that namespace.
-    If a mount below it cannot map ids, only the top mount is mapped. Source: mount_setattr(2).
+    `user_namespace` is a file descriptor. Processes in that namespace then see each file with the owner that
+    it has on the disk, such as uid 1000. If a mount below `fd` does not support this, only `fd` is changed.
     """
     attributes = struct.pack("QQQQ", _MOUNT_ATTR_IDMAP, 0, 0, user_namespace)
     for flags in (_AT_EMPTY_PATH | _AT_RECURSIVE, _AT_EMPTY_PATH):
@@ -232,7 +232,7 @@ def set_parent_death_signal(signal: int) -> None:
 
 
 def forbid_tracing() -> None:
-    """Lets only processes with CAP_SYS_PTRACE look into this one, until it runs another program."""
+    """Until the next exec, lets only processes with CAP_SYS_PTRACE trace this one or read its memory."""
     _check(_libc.prctl(_PR_SET_DUMPABLE, 0, 0, 0, 0), "prctl")
 
 
@@ -255,16 +255,17 @@ def set_process_name(name: str) -> None:
 
 def mount_read_only(target: str) -> None:
     """Makes the mount at `target` and every mount below it read-only. Other flags stay."""
-    restrict_mounts(target, target, MS_RDONLY)
+    restrict_mounts(target, target=target, flag=MS_RDONLY)
 
 
 def restrict_mounts(opened: str, target: str, flag: int) -> None:
     """Adds flags such as MS_RDONLY to the mount at `target` and to all mounts below it.
 
-    `opened` is the path for mount_setattr(2): `target` itself, or /proc/self/fd/N if the caller has opened
-    the mount. If that call fails, as before Linux 5.12, the mounts at and below `target` are remounted.
+    `opened` and `target` must lead to the same mount. `opened` is passed to mount_setattr(2), and may be
+    /proc/self/fd/N. If that call fails, as before Linux 5.12, the mounts are remounted one by one. They are
+    then found in /proc/self/mountinfo, so `target` must be the real path.
     """
-    if not _set_attributes(opened, flag, 0, _AT_RECURSIVE):
+    if not _set_attributes(opened, add=flag, clear=0, flags=_AT_RECURSIVE):
         for mount_point in (each.point for each in mountinfo.read()):
             if mount_point == target or mount_point.startswith(target.rstrip("/") + "/"):
                 change_mount(mount_point, add=flag)
@@ -272,7 +273,7 @@ def restrict_mounts(opened: str, target: str, flag: int) -> None:
 
 def change_mount(mount_point: str, *, add: int = 0, clear: int = 0) -> None:
     """Sets and clears MS_RDONLY, MS_NOSUID, MS_NODEV or MS_NOEXEC of one mount. Other flags stay."""
-    if not _set_attributes(mount_point, add, clear, 0):
+    if not _set_attributes(mount_point, add, clear, flags=0):
         # A remount clears the flags that it does not name.
         kept = os.statvfs(mount_point).f_flag & (MS_RDONLY | MS_NOSUID | MS_NODEV | MS_NOEXEC) & ~clear
         mount("", mount_point, "", MS_BIND | MS_REMOUNT | add | kept)
@@ -305,7 +306,7 @@ def set_capabilities(mask: int, *, is_ambient: bool = False) -> None:
     header = struct.pack("<Ii", _CAPABILITY_VERSION_3, 0)
     _check(_libc.capget(header, _capabilities), "capget")
     # The kernel uses (effective, permitted, inheritable) for the capabilities 0 to 31, and then the same for
-    # 32 to 63. Even root may lack some permitted capabilities.
+    # 32 to 63. capset fails for a capability that is not currently permitted, so those are left out.
     _, permitted_low, _, _, permitted_high, _ = struct.unpack("<6I", _capabilities.raw)
     mask &= permitted_low | permitted_high << 32
     low = mask & 0xFFFFFFFF
@@ -330,7 +331,7 @@ def filter_system_calls(program: bytes) -> None:
 
 
 def filter_devices(group: int, program: bytes) -> None:
-    """Attaches a BPF program of the type CGROUP_DEVICE to a cgroup, beside any programs that it has.
+    """Attaches a BPF program of the type CGROUP_DEVICE to a cgroup. Programs attached earlier stay in force.
 
     `group` is a file descriptor of the cgroup's directory.
     """

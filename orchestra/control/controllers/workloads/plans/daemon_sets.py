@@ -29,6 +29,7 @@ from orchestra.objects.times import ns_of
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
 from orchestra.pb import apps, core
 
+# PRESSURE_TAINTS maps node conditions, such as MemoryPressure, to the keys of their taints.
 _NO_NETWORK = lifecycle.PRESSURE_TAINTS["NetworkUnavailable"]
 # The taints, as (key, effect), that every daemon pod tolerates. No other node can take over such a pod, so it
 # stays when its own node has a problem.
@@ -69,7 +70,7 @@ class DaemonSetGeneration:
         return revision_of(pod) == self.revision
 
     def has_created(self, pod: core.Pod) -> bool:
-        """Whether a pod was created since the spec last changed."""
+        """Whether this generation created the pod, that is, whether the spec is unchanged since."""
         return pod.metadata.labels.get(GENERATION_LABEL) == self._generation
 
     def may_stay_on(self, node: core.Node) -> bool:
@@ -160,8 +161,8 @@ def plan(
 ) -> DaemonNodePlan:
     """Plans for one node. `node` is None if the Node does not exist.
 
-    `pods` are the DaemonSet's pods on that node, and `now_ns` is wall time. `held` means that a new pod has
-    to wait for a back-off, because the node's earlier pods have failed or ended early.
+    `pods` are the DaemonSet's pods on that node, and `now_ns` is wall time. `held` means that the node is in
+    a back-off and gets no new pod yet, because its last pod failed, or was gone soon after its creation.
     """
     # Divides the pods into those that the DaemonSet owns, and those to release because their labels no longer
     # match. A pod is "active" if it is neither finished nor being deleted.
@@ -171,26 +172,26 @@ def plan(
     available = [pod for pod in active if is_available(pod, min_ready_seconds, now_ns)]
     is_eligible = node is not None and daemon.may_start_on(node)
     if is_eligible and any(map(is_marked_node_lost, active)):
-        # The control plane marked the pod as not ready when it lost contact with the node. The node is back,
-        # but has not yet reported its pods. An unready old pod would be replaced at once, without waiting for
-        # the node's turn. This one probably works, so nothing is done until the node reports it.
+        # The control plane marked a pod as not ready when it lost contact with the node. The node is back,
+        # and the pod probably works, so wait for the node to report its status. Otherwise a rolling update
+        # would take an old pod for broken and replace it at once, regardless of maxUnavailable.
         node_plan = DaemonNodePlan(in_update=True)
     elif is_eligible:
         has_terminating_pod = any(is_deleting(pod) and not is_finished(pod) for pod in ownership.owned)
         plan_eligible_node = _plan_with_surge if daemon.uses_surge else _plan_without_surge
         node_plan = plan_eligible_node(daemon, active, available, has_terminating_pod)
     elif node is not None and daemon.may_stay_on(node):
-        # The node gets no new pod, for example because it is not ready. A pod of the new version may be the
-        # cause, say by breaking the node's network. So while such a pod is unavailable, the node counts
-        # against maxUnavailable or maxSurge, which keeps the update from spreading to further nodes.
+        # The node keeps its pods but gets no new one, for example because it is not ready. The updated daemon
+        # may be what broke the node, as a faulty network plugin would. So while an updated pod is unavailable
+        # here, the node counts against maxUnavailable or maxSurge, and the update does not spread.
         node_plan = DaemonNodePlan(
             in_update=any(daemon.has_created(pod) and pod not in available for pod in active)
         )
     else:
         node_plan = DaemonNodePlan(delete=tuple(active))
     if held and is_eligible:
-        # The failed pod is kept for its reason and logs. The node goes on counting against the update's
-        # limit, so a bad update stops here.
+        # Finished pods are not removed yet, so that the user can read their status and logs. The node goes on
+        # counting against maxUnavailable or maxSurge, so a bad update stops here.
         node_plan.in_update |= node_plan.outdated is not None
         node_plan.create = False
         node_plan.outdated = None
