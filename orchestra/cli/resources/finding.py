@@ -54,8 +54,8 @@ async def get_all(
 ) -> FoundObjects:
     """Gets objects by kind, namespace and name.
 
-    With `with_unreadable`, an object that is damaged in the store is returned with nothing but its name, so
-    that `orchestra delete` can still delete it.
+    With `with_unreadable`, an object whose stored data the server cannot decode is returned with nothing but
+    its name and namespace, so that `orchestra delete` can still delete it.
     """
 
     async def get_one(kind: Kind, namespace: str, name: str) -> ApiObject | NotFound:
@@ -64,7 +64,7 @@ async def get_all(
         except NotFound as error:
             return error
         except InternalError as error:
-            # An internal error that names the object means that it is damaged in the store.
+            # The server sets the `name` of an internal error if it cannot decode that object.
             if not (with_unreadable and error.name == name):
                 raise
             obj = kind.new()
@@ -73,6 +73,7 @@ async def get_all(
             return obj
 
     found = FoundObjects(as_list=len(targets) != 1)
+    # `session.gather` awaits the requests, and returns their results in order.
     for answer in await session.gather(get_one(*target) for target in targets):
         if isinstance(answer, NotFound):
             found.failures.append(answer)
@@ -95,7 +96,8 @@ async def list_all(session: Session, kinds: Sequence[Kind], namespace: str) -> F
             ).items
         except (NotFound, Forbidden) as error:
             # The argument `all` skips a kind that an older server lacks. It also skips autoscalers and custom
-            # resources if listing them is forbidden, so that RBAC roles from Orchestra 0.4.0 keep working.
+            # resources if listing them is forbidden: `all` did not include them in Orchestra 0.4.0, so RBAC
+            # roles that were written for that release may not allow them.
             may_be_unavailable = (
                 isinstance(error, NotFound) or kind is HORIZONTAL_POD_AUTOSCALER or not kind.is_built_in
             )
@@ -149,7 +151,8 @@ async def find(
     arguments: used in place of the session's positional arguments.
     need_names: see `check_arguments`.
     with_unreadable: see `get_all`.
-    custom: the verb supports custom objects. Otherwise those in `all` and in files are skipped.
+    custom: whether the verb supports custom resources. If not, they are left out of the argument `all`, and
+        ignored in manifests.
     Raises: UsageError, ApiError; Reported for manifests that name no object at all.
     """
     names = filenames(session)
@@ -157,6 +160,7 @@ async def find(
     selection = (
         Selection() if names else await select(session, session.arguments if arguments is None else arguments)
     )
+    # The check rejects positional arguments along with -f, unless the caller has passed `arguments`.
     if not names or arguments is None:
         check_arguments(session, selection, need_names=need_names)
     if names:

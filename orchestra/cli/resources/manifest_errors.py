@@ -44,10 +44,14 @@ _TYPES = {
     "string": "a string",
     "integer,string": "a whole number or a string",
 }
-# A violation whose message contains one of these texts is a side effect of another violation, and is hidden
-# in favor of that one. The first text says that CEL rules were skipped, and the second that a field which the
-# scale subresource reads has the wrong type. The API marks these only by their wording, which is Kubernetes'.
-_CONSEQUENCES = ("some validation rules were not checked", " accessor error: ")
+# A violation whose message contains one of these texts is only a side effect of another violation, so it is
+# hidden if there are others. The texts are Kubernetes' wording. Nothing else identifies such a violation.
+_CONSEQUENCES = (
+    # The CEL rules were skipped because the object breaks its schema.
+    "some validation rules were not checked",
+    # A field that the scale subresource reads has the wrong type.
+    " accessor error: ",
+)
 
 
 async def write_manifest(
@@ -63,8 +67,8 @@ async def write_manifest(
     Unless --validate is strict, it drops the unknown fields of a custom object with a warning, and retries.
     Raises: Reported for validation errors, with their lines in the manifest; ApiError.
     """
-    # This is where the object is in its file. Its `node`, the root of its syntax tree, is None unless the
-    # object is custom or has CEL expressions.
+    # `manifest` has the object's file (`source`) and line. Its syntax tree (`node`) is kept only for custom
+    # objects and objects with CEL expressions, and is otherwise None.
     manifest = loaded.manifests[id(obj)]
     try:
         return await write(dry_run)
@@ -73,10 +77,10 @@ async def write_manifest(
             raise
         violations = list(error.violations)
     except (Forbidden, InternalError, TooManyRequests) as error:
-        # `error.name` is the name of the object that the error is about, if the server has set it.
+        # Only an admission webhook's rejection that does not name the object (`error.name`) is reworded.
         if error.name or " webhook " not in error.message:
             raise
-        # A webhook's rejection does not name the object, so add the manifest's position.
+        # The manifest's position tells the user which object was rejected.
         raise type(error)(f"{manifest.source}:{manifest.line}: {error.message}") from None
     unknown = [each for each in violations if each.reason == UNKNOWN]
     # UNKNOWN is the reason for an unknown field, and a ParsedObject is a custom object.
@@ -105,7 +109,7 @@ async def is_kind_pending(session: Session, obj: ApiObject) -> bool:
     # A DefinedKind comes from a CustomResourceDefinition in the manifests.
     if not isinstance(kind, DefinedKind):
         return False
-    # `served.resource` names one version of a custom kind, as in "widgets.v1.example.com".
+    # `served.resource` is the kind's plural name, version and API group, as in "widgets.v1.example.com".
     return all(each.served.resource != kind.served.resource for each in await session.custom_kinds())
 
 
@@ -144,8 +148,8 @@ def violation_lines(manifest: ManifestObject, violations: Sequence[Violation]) -
     node = manifest.node
     assert node is not None
     root_causes = [each for each in violations if not any(text in each.message for text in _CONSEQUENCES)]
-    # The paths of the fields that misspelled ones stand for. After `nam` is reported as unknown, `name` is
-    # not reported as missing too.
+    # The paths that the user probably meant by misspelled fields. If `spec.nam` is reported as unknown, with
+    # the suggestion "name", then `spec.name` is not also reported as missing.
     intended_paths = set()
     for each in root_causes:
         if each.reason == UNKNOWN:
@@ -170,6 +174,7 @@ def parse_field_path(node: TreeNode, text: str) -> TreePath:
     """
     steps: list[str | int] = []
     current: TreeNode | None = node
+    # Kubernetes reports "<nil>" as the path of an error that it does not attribute to a field.
     rest = "" if text == "<nil>" else text.removeprefix(".")
     step: str | int
     while rest:
@@ -208,10 +213,10 @@ def _reworded(violation: Violation, node: TreeNode | None) -> str:
         return message
     type_error = re.search(r": must be of type ([a-z,]+): ", message)
     if type_error and type_error[1] in _TYPES:
-        # `describe_value` describes a value, as in `5 (a number)`. `with_quoting_hint` appends what the user
-        # should write: the value as the manifest spells it, in quotes.
+        # `describe_value` returns a text such as `5 (a number)`.
         explanation = f"expected {_TYPES[type_error[1]]}, got {describe_value(node.value)}"
         if type_error[1] == "string" and isinstance(node.value, int | float):
+            # This completes the message with the value to write, such as `"1.10"` for the number 1.10.
             return with_quoting_hint(f"{explanation}: put it in quotes", node)
         return explanation
     values = message.partition(": supported values: ")[2]

@@ -2,12 +2,12 @@
 
 With -f it creates the objects in manifests. Its subcommands build one object from flags: those for
 Deployments, Namespaces and PriorityClasses are here, and the others are in the modules `create_*.py`. The
-module `generated` builds objects from flag values.
+module `generated` has the helpers that they share, such as for building a container.
 
 A `Session` has one command's arguments, its parsed flags (`options`), its API client and its output.
 `ChangePrinter` prints the result for each object, and knows the --dry-run mode: `is_client_dry_run` or
-`is_server_dry_run`. `ChangePrinter.create` also sends an object to the server. `Reported` is an exception
-with error messages that are already formatted.
+`is_server_dry_run`. Its `create` sends an object to the server and prints the result, and its `finish` prints
+the objects themselves if -o asks for them. `Reported` is an exception with already formatted error messages.
 """
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, Reported, Unavailable, UsageError
@@ -55,8 +55,9 @@ async def _create_from_files(session: Session) -> int:
     set_namespaces(loaded.objects, session.settings.namespace, session.settings.is_namespace_explicit)
     error_lines = list(loaded.problems)
     session.warn_all((*loaded.warnings, *error_lines))
-    # A server-side dry run stores nothing. So an object is sent together with the earlier objects that it
-    # needs, such as its Namespace, and the server treats those as if they existed.
+    # A server-side dry run stores nothing, so an object would be rejected if, say, its Namespace is only in
+    # the manifests. Orchestra's API therefore lets a dry run name "planned" objects, which it treats as if
+    # they existed.
     planned = PlannedObjects()
     for obj in namespaces_first(loaded.objects):
         try:
@@ -100,7 +101,7 @@ async def _create_object(
 async def _create_deployment(session: Session) -> int:
     options = session.options
     changes = ChangePrinter(session)
-    name = generated.one_name(session.arguments, "deployment")
+    name = generated.one_name(session.arguments, subcommand="deployment")
     command = session.trailing_arguments or []
     if not options.image and not command:
         raise UsageError("nothing to run: give a command after --, or --image")
@@ -109,7 +110,7 @@ async def _create_deployment(session: Session) -> int:
     if options.replicas < 0:
         raise UsageError("--replicas must be 0 or more")
     port = generated.parse_port_number(options.port) if options.port else 0
-    # Orchestra can run a container without an image, on the node's own files.
+    # Unlike Kubernetes, Orchestra allows a container without an image. It runs a program of the node.
     containers = [
         generated.container(
             generated.container_name_for_image(image) or name, image=image, command=command, port=port
@@ -124,7 +125,7 @@ async def _create_deployment(session: Session) -> int:
 async def _create_namespace(session: Session) -> int:
     changes = ChangePrinter(session)
     namespace = core.Namespace()
-    namespace.metadata.name = generated.one_name(session.arguments, "namespace")
+    namespace.metadata.name = generated.one_name(session.arguments, subcommand="namespace")
     await changes.create(namespace)
     changes.finish()
     return 0
@@ -134,7 +135,7 @@ async def _create_priority_class(session: Session) -> int:
     changes = ChangePrinter(session)
     options = session.options
     priority_class = scheduling.PriorityClass(value=options.value)
-    priority_class.metadata.name = generated.one_name(session.arguments, "priorityclass")
+    priority_class.metadata.name = generated.one_name(session.arguments, subcommand="priorityclass")
     if options.global_default:
         priority_class.globalDefault = True
     if options.description:

@@ -34,8 +34,8 @@ async def print_state(client: "Client", cluster: LocalCluster, host_name_lines: 
     from orchestra.cli.printing.tables import TableOptions, TablePrinter
     from orchestra.objects.network.dns_service import is_served_by_nodes
 
-    # The kube-dns Service, for which the nodes' own DNS servers answer, and the built-in proxy that serves
-    # Ingresses are left out, since they are not the user's applications.
+    # Two of Orchestra's own components are left out, since they are not the user's applications: the built-in
+    # kube-dns Service (`is_served_by_nodes`), and the proxy that serves Ingresses.
     services = [each for each in (await client.list(SERVICE)).items if not is_served_by_nodes(each)]
     for kind in (NODE, POD, SERVICE):
         found = services if kind is SERVICE else (await client.list(kind)).items
@@ -44,9 +44,8 @@ async def print_state(client: "Client", cluster: LocalCluster, host_name_lines: 
             options = TableOptions(wide=kind is not NODE, with_namespace=False)
             print("\n" + TablePrinter(kind, options).text(found, time.time_ns()), end="")
     print()
-    # Cluster IPs are reachable from this machine only if the nodes run as root and have a pod network, that
-    # is, `pod_network_obstacle` finds no node that cannot give pods their own addresses. The pod network of a
-    # rootless cluster is isolated from the machine's network.
+    # Cluster IPs are reachable from this machine only if the cluster runs as root and has a pod network.
+    # `pod_network_obstacle` returns the reason why a node cannot give pods their own IP addresses, if any.
     has_cluster_ips = not os.geteuid() and not await pod_network_obstacle(client)
     for service in services:
         nodes = [cluster.address(name) for name in await serving_nodes(client, cluster, service)]
@@ -54,8 +53,9 @@ async def print_state(client: "Client", cluster: LocalCluster, host_name_lines: 
             print(line)
     # `cluster.server` has the API addresses of all masters, separated by commas.
     first_server = cluster.server.partition(",")[0]
-    # A new dashboard session has a code, with which the link signs the browser in.
-    link = sign_in_link(f"http://{first_server}/dashboard/", (await client.create_session()).code)
+    # The master issues a secret code, with which the link signs a browser in as the current user.
+    sign_in_code = (await client.create_session()).code
+    link = sign_in_link(f"http://{first_server}/dashboard/", sign_in_code)
     instructions = how_to_reach(cluster.server, cluster.data_dir, os.environ)
     print("\n".join([*host_name_lines, f"to see it in a browser: {link}", *instructions]))
     # The command needs --server if the current context or $ORCHESTRA_SERVER names a server, or if the port is
@@ -90,8 +90,8 @@ def _service_url_lines(
 def _belongs_to_ingress_proxy(obj: ApiObject) -> bool:
     """Whether an object belongs to the built-in proxy that serves Ingresses, or to its relay.
 
-    The relay is a pod on a rootless node that forwards connections from the host's network to the proxy's
-    pod. PROXY and RELAY are the prefixes of the pods' names.
+    On a node that runs without root, the proxy cannot listen on the host's ports. A second pod, the relay,
+    listens on them and forwards the connections to the proxy. PROXY and RELAY are the pods' name prefixes.
     """
     return bool(obj.metadata.namespace == "kube-system" and obj.metadata.name.startswith((PROXY, RELAY)))
 

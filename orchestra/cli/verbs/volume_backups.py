@@ -1,12 +1,14 @@
 """Implements `orchestra snapshot restore-volumes`, which restores persistent volumes from a backup.
 
-The "annex" is the part of a backup file that holds the volumes' data. Each volume is uploaded to a node as a
-temporary volume snapshot, which is then restored in the same way as by `orchestra volume restore`.
+Orchestra's built-in provisioner stores each volume in a folder on one node. `orchestra snapshot save
+--volumes` writes a backup file of the cluster, whose "annex" is the part with the volumes' data. This command
+uploads a volume's data to a node as a temporary snapshot of that volume, and then restores that snapshot.
 
 A "claim" is a PersistentVolumeClaim. A `ClaimedVolume` reads and changes the PersistentVolume that is bound
-to a claim. That volume has an annotation, called its "record" and parsed as `Copies`, which lists its
-snapshots (each a `Copy`). The command requests a restore by writing a "task" into the record. A `Session` is
-one run of the command, with its flags (`options`), its output streams and its API client.
+to a claim. That volume has a JSON annotation, called its "record" and parsed as `Copies`, which lists its
+snapshots (each a `Copy`). The command writes a "task", the request for a restore, into the record, and a
+controller carries it out. A `Session` is one run of the command, with its flags (`options`), its output
+streams and its API client.
 """
 
 import asyncio
@@ -56,10 +58,10 @@ async def restore_volumes(session: Session, file: Path, claims: Sequence[str]) -
                     wanted[saved] = volume
             except OrchestraError as error:
                 report_failure(saved, error)
-        nodes = (await session.client.list(NODE, "")).items
-        pods = (await session.client.list(POD, "")).items
-        # Maps the name of each volume's node (`volumes.node_of`) to the node to restore it on: the same node
-        # if it exists, else another one that can run the volume's pods, or "" if there is none.
+        nodes = (await session.client.list(NODE)).items
+        pods = (await session.client.list(POD, namespace="")).items
+        # A volume is restored on its old node (`volumes.node_of`) if that still exists. For a deleted node,
+        # `new_nodes` picks another one that can run the volumes' pods, or "" if there is none.
         new_node_by_old = new_nodes(list(wanted.values()), nodes, pods)
         for saved, volume in wanted.items():
             try:
@@ -126,8 +128,9 @@ async def _restore_volume(session: Session, annex: Annex, saved: SavedVolume, no
     name = f"from-backup-{secrets.token_hex(4)}"
 
     def add_snapshot(copies: Copies) -> None:
-        # The snapshot's name, its node, its path relative to the volume's own folder there, and its time.
-        copies.snapshots.append(Copy(name, node, f"{record.SNAPSHOTS_FOLDER}/{name}", int(time.time())))
+        # The folder is relative to the one that the volume has on the node.
+        folder = f"{record.SNAPSHOTS_FOLDER}/{name}"
+        copies.snapshots.append(Copy(name=name, node=node, folder=folder, time=int(time.time())))
 
     async def chunks() -> AsyncIterator[bytes]:
         # `saved.item` is the name under which the annex has the volume's data.
@@ -138,8 +141,8 @@ async def _restore_volume(session: Session, annex: Annex, saved: SavedVolume, no
     volume_name, _ = await claim.update_record(add_snapshot)
     try:
         await session.client.put_volume(volume_name, name, chunks())
-        # `follow` waits until the task has ended. With `quietly`, it prints only problems, and no progress.
         volume_name, task = await claim.request_task(record.RESTORE, node, name)
+        # `follow` waits until the task has ended. With `quietly`, it prints only problems, and no progress.
         ended = await claim.follow(volume_name, task, quietly=True)
         if ended.failed:
             raise OrchestraError(ended.message)

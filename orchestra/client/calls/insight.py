@@ -41,9 +41,9 @@ async def explain_url(connection: Connection, url: str, timeout: float | None) -
 
 
 async def summary(connection: Connection, namespace: str, problems: int, timeout: float | None) -> pb.Summary:
-    """Implements Client.summary, which returns the dashboard's counts and problems.
+    """Implements Client.summary, which returns the dashboard's counts of objects and its list of problems.
 
-    `problems` is the most problems to return, and 0 selects the server's default. The streaming method
+    `problems` limits the length of that list, and 0 selects the server's default. The streaming method
     Overview sends only one message here, because the request does not set `watch`.
     """
     request = pb.OverviewRequest(namespace=namespace, problems=problems)
@@ -60,10 +60,12 @@ async def summary(connection: Connection, namespace: str, problems: int, timeout
             error = connection.api_error(failure)
             if not isinstance(error, Unavailable):
                 raise error from None
+            # The next attempt goes to the next server.
             connection.fail_over(endpoint)
-            # `failure.sent` means that the request may have reached a server. The cluster may then just be
-            # electing a leader, so a client that knows several servers retries long enough for an election.
-            if not await attempts.wait_for_retry(answered=failure.sent):
+            # A server that is reachable but unavailable may be waiting for a leader election. So once a
+            # request may have reached a server, a client with several servers allows time for an election.
+            may_have_reached_server = failure.sent
+            if not await attempts.wait_for_retry(answered=may_have_reached_server):
                 raise error from None
         else:
             return updates[0].summary

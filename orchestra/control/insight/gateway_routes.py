@@ -1,8 +1,8 @@
-"""Finds the URLs at which HTTPRoutes lead to Services, for the applications in the dashboard's overview.
+"""Finds the URLs at which HTTPRoutes lead to Services, so that the dashboard's overview page can show them.
 
-An "application" is a top-level workload, or a pod without one. This module reads only the Gateway API objects
-and their status, so it works with any Gateway controller. These are custom resources, and so are handled as
-JSON data, which `content_of` returns. `publisher.py` runs it while the overview has viewers.
+This module reads only the Gateway API objects and their status, so it works with any Gateway controller.
+These are custom resources, and so are handled as JSON data, which `content_of` returns. `publisher.py`
+runs `GatewayRoutes` while someone has the overview open.
 """
 
 import asyncio
@@ -45,7 +45,7 @@ class _RouteInfo(NamedTuple):
     parents: list[_Parent]
     # It is [""] for a route without hostnames.
     hostnames: list[str]
-    # By the name of a Service in the route's namespace, the first path that leads to it.
+    # Maps the name of a backend Service in the route's namespace to the first URL path that is routed to it.
     paths: dict[str, str]
 
 
@@ -98,8 +98,8 @@ class GatewayRoutes:
 
     async def run(self) -> None:
         """Watches Gateways and HTTPRoutes until it is cancelled."""
-        # This calls `_follow` with an informer for each of the kinds that is installed, in a task named
-        # "routes". It starts over whenever the CustomResourceDefinition of one of them changes.
+        # This calls `_follow` with an informer for each kind whose CustomResourceDefinition exists, and
+        # starts over whenever one of those definitions changes. "routes" is only the asyncio task's name.
         await run_with_caches(self._objects, (GATEWAY, HTTP_ROUTE), "routes", self._follow)
 
     async def _follow(self, caches: Mapping[str, Informer]) -> None:
@@ -135,7 +135,7 @@ class GatewayRoutes:
             del self._routes[metadata.namespace]
 
     def urls(self, namespace: str, services: Collection[str]) -> Iterator[str]:
-        """Yields the URLs of some Services, in the order of their routes' names."""
+        """Yields the URLs that lead to the Services named in `services`, ordered by the HTTPRoutes' names."""
         routes = self._routes.get(namespace, {})
         for name in sorted(name for name, route in routes.items() if route.paths.keys() & services):
             path = min(path for service, path in routes[name].paths.items() if service in services)

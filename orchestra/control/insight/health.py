@@ -4,7 +4,7 @@ The dashboard's overview uses the results, and so does `orchestra why`, the comm
 wrong with an object. The states are:
 
     WELL      as desired
-    BUSY      making progress: starting, rolling out, or copying a volume's data
+    BUSY      making progress, such as starting or rolling out
     BAD       needs attention
     IDLE      intentionally inactive: completed, scaled to zero, or cordoned
     LEAVING   being deleted
@@ -34,8 +34,8 @@ from orchestra.pb.insight_v1_pb2 import BAD, BUSY, FAILED, IDLE, LEAVING, WELL, 
 
 # A pod that is still not ready after this long is BAD, even if nothing has failed.
 READY_GRACE_NS: Final = 120 * NS_PER_SECOND
-# The same for a pod whose volume cannot be mounted. It is not 0, because a ConfigMap that the pod mounts may
-# be created just after the pod, as when a Helm chart is installed.
+# The same for a pod whose volume cannot be mounted. It is not 0, because the ConfigMap or Secret for the
+# volume may be created just after the pod.
 MOUNT_GRACE_NS: Final = 10 * NS_PER_SECOND
 # A container that keeps crashing is briefly ready. Its pod is WELL only this long after the last restart.
 STEADY_NS: Final = 60 * NS_PER_SECOND
@@ -49,7 +49,7 @@ class Health(NamedTuple):
 
     state: State.ValueType
     status: str
-    # The wall time at which the result changes even if the object does not, or 0.
+    # The wall time at which a timeout ends, so that the object must be evaluated again. 0 if there is none.
     due_ns: int = 0
 
 
@@ -72,7 +72,7 @@ def of_pod(pod: core.Pod, now_ns: int) -> Health:
         return Health(BAD, "NodeLost")
     if status == "SchedulingGated":
         return Health(BUSY, status)
-    # This is the message of the condition PodScheduled, if that is False.
+    # `unscheduled_message` returns the message of the pod's condition PodScheduled, if its status is False.
     if not pod.spec.nodeName and unscheduled_message(pod):
         return Health(BAD, "Unschedulable")
     # A status such as "Init:1/2" shows normal progress.
@@ -186,7 +186,7 @@ def _of_cron_job(cron_job: batch.CronJob, pods: Mapping[int, int], child_jobs: S
 
 
 def of_pods(pods: Mapping[int, int]) -> Health:
-    """Evaluates a set of pods that has no built-in workload, from their counts by state."""
+    """Evaluates a group of pods, such as those that a custom resource owns. `pods` counts them by state."""
     state = next((each for each in (BAD, BUSY, WELL, LEAVING) if pods.get(each)), IDLE)
     running = sum(pods.get(each, 0) for each in (BAD, BUSY, WELL))
     return Health(state, f"{pods.get(WELL, 0)} of {running} ready" if running else "No pod runs")
@@ -203,7 +203,10 @@ def of_node(node: core.Node) -> Health:
 
 
 def copies_of(volume: storage.PersistentVolume) -> Copies:
-    """Parses the annotation in which Orchestra records a volume's snapshots, replica and running operation.
+    """Parses the annotation in which Orchestra records the copies of a volume's data.
+
+    Orchestra's built-in provisioner stores a volume on one node's disk, and can take snapshots of it or copy
+    it to another node. The result's `task` is the operation that is in progress, such as a snapshot, or None.
 
     A corrupt annotation counts as empty. `orchestra doctor`, which checks a cluster for faults, reports it.
     """
@@ -220,12 +223,12 @@ def of_claim(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVol
         return Health(LEAVING, "Being deleted")
     if volume is None or phase != "Bound":
         return Health(BAD if phase == "Lost" else IDLE, phase or "Pending")
-    # `volume_findings` gives the volume's faults, as `orchestra doctor` reports them.
+    # A finding is a problem that `orchestra doctor` reports, such as that the volume is unavailable.
     if any(volume_findings([volume])):
         return Health(BAD, "At risk")
-    # Orchestra can copy, move or restore a volume that it has provisioned on a node's disk. For any other
-    # volume, `node_of` returns "". `title` describes the running operation, as in "move to n2".
-    task = copies_of(volume).task if volumes.node_of(volume) else None
+    is_on_node_disk = bool(volumes.node_of(volume))
+    task = copies_of(volume).task if is_on_node_disk else None
     if task is not None:
+        # `title` describes the operation, as in "move to n2".
         return Health(BUSY, title(task).capitalize())
     return Health(WELL, phase)

@@ -21,14 +21,17 @@ def describe_nearest_node(answer: SchedulingExplanation) -> str:
     if not answer.nodes or not answer.nodes[0].reasons:
         return ""
     node = answer.nodes[0]
-    # If the node has too little of a resource, add how much of it the workload's running pods really use.
-    # Only such a reason has a nonzero `asked` (the pod's request), and its `key` is the resource name.
-    usages = [answer.uses[each.key].text for each in node.reasons if each.asked and each.key in answer.uses]
+    # For a reason such as "too little cpu", `key` is the resource's name and `asked` is the pod's request.
+    # For other reasons, `asked` is 0.
+    lacking_resources = [reason.key for reason in node.reasons if reason.asked]
+    # `answer.uses` has the measured usage of the workload's running pods, by resource name.
+    usages = [answer.uses[resource].text for resource in lacking_resources if resource in answer.uses]
     return ", and ".join([nearest_text(node.name, node.reasons), *usages])
 
 
 def describe_advice(answer: SchedulingExplanation, advice: Advice, namespace: str) -> tuple[str, list[str]]:
     """Returns the description of the advised changes and of their effect, and the commands that make them."""
+    # `manual_steps` is a note on what the user must edit by hand, or "".
     commands, manual_steps = commands_of(answer.subject, advice.changes, namespace)
     outcome = advice.outcome
     replicas = answer.subject.replicas
@@ -40,10 +43,12 @@ def describe_advice(answer: SchedulingExplanation, advice: Advice, namespace: st
     else:
         effect = f"{outcome.placed} of {replicas} pods have a node"
     subject = answer.subject
-    # A change with an `edit` alters the pod template. If the workload has rolling updates (`rolls`) and pods
-    # already (`placed` or `outdated`), these occupy their nodes until the rollout replaces them. The
-    # simulation has allowed for that.
-    if subject.rolls and (subject.placed or subject.outdated) and any(each.edit for each in advice.changes):
+    uses_rolling_updates = subject.rolls
+    # These are the scheduled pods of the current pod template, and the pods of older templates.
+    has_pods = bool(subject.placed or subject.outdated)
+    changes_pod_template = any(each.edit for each in advice.changes)
+    if uses_rolling_updates and has_pods and changes_pod_template:
+        # The simulation has allowed for the old pods, which occupy their nodes until they are replaced.
         effect += ", also during the rollout"
     victims = [name for each in outcome.placements for name in each.victims]
     if victims:

@@ -1,11 +1,11 @@
-"""The API strategy for Event: its rules for writes, and how it is printed.
+"""The rules for validating, storing and printing Events, like a registry strategy in Kubernetes.
 
 An Event reports something that happened to an object. The store deletes it after an hour. The base class in
 `strategy.py` documents each attribute and hook of a strategy.
 
-A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes, such as
-those through Orchestra's gRPC API, just get a warning, so that manifests which the older release 0.4.0
-accepted keep working.
+`errors.lenient` is for rules that the earlier release Orchestra 0.4.0 did not enforce. Breaking one is an
+error in the Kubernetes REST API. In Orchestra's own gRPC API it is only a warning, so that existing manifests
+keep working.
 """
 
 from collections.abc import Sequence
@@ -51,7 +51,7 @@ class EventStrategy(Strategy[core.Event]):
     name_syntax = "path_segment"
     columns = ("LAST SEEN", "TYPE", "REASON", "OBJECT", "MESSAGE")
     wide_columns = ("SUBOBJECT", "SOURCE", "FIRST SEEN", "COUNT", "NAME")
-    # `describe` of an Event does not end with a section of Events.
+    # Unlike for most kinds, the output of `orchestra describe` has no "Events:" section.
     describes_events = "never"
     docs = DOCS
 

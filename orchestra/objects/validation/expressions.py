@@ -16,7 +16,7 @@ def validate_cel_expressions(errors: FieldErrors, obj: ApiObject) -> None:
     try:
         programs = compile_all(obj)
     except ExpressionsTooLarge as error:
-        # The object as a whole exceeds a limit on compilation.
+        # Together, the object's expressions are too long, or their regular expressions too complex.
         errors.forbidden("spec" if is_policy else "webhooks", f"{error}: split it up")
         return
     # A policy has one set of compiled expressions, under the key 0. A webhook configuration has one for each

@@ -16,15 +16,15 @@ ANONYMOUS: Final = "system:anonymous"
 NODES: Final = "system:nodes"
 SERVICE_ACCOUNTS: Final = "system:serviceaccounts"
 
-# User names begin with these prefixes. A local user is root or the master's own Unix user, calling without
-# credentials from the master's machine.
+# User names begin with these prefixes. A master is a control plane server. A local user calls a master from
+# the same machine without credentials, as root or as the Unix user that runs the master.
 NODE_PREFIX: Final = "system:node:"
 MASTER_PREFIX: Final = "system:master:"
 LOCAL_PREFIX: Final = "system:local:"
 SERVICE_ACCOUNT_PREFIX: Final = "system:serviceaccount:"
 
-# The API group under which roles name Orchestra's own resources: Raft members, snapshots, credentials, and
-# the keys of the etcd-compatible key-value API that masters serve.
+# The API group that RBAC rules use for Orchestra's own resources, such as the members of the masters' Raft
+# group, and the keys of the etcd-compatible key-value API that masters serve.
 ORCHESTRA_API_GROUP: Final = "orchestra.dev"
 READ_VERBS: Final = frozenset(("get", "list", "watch"))
 # The paths at which masters publish the public keys that verify ServiceAccount tokens.
@@ -61,8 +61,7 @@ class User(NamedTuple):
         return self.name.removeprefix(NODE_PREFIX) if is_node else ""
 
 
-# The user of every caller without credentials in an open cluster, which is one that enforces no access
-# control.
+# The user of every caller without credentials, if the cluster runs with access control turned off.
 UNSECURED: Final = User("system:unsecured", (SUPERUSERS, AUTHENTICATED))
 # The user of a master's own calls, such as those to a webhook or an aggregated server.
 API_SERVER: Final = User("system:apiserver", (SUPERUSERS, AUTHENTICATED))
@@ -110,7 +109,8 @@ def denial_message(user: User, attributes: Attributes) -> str:
     if attributes.path:
         return f'forbidden: User "{user.name}" cannot {attributes.verb} path "{attributes.path}"'
     if not {AUTHENTICATED, UNAUTHENTICATED}.intersection(user.groups):
-        # Only a caller with a join token, with which a new machine joins the cluster, is in neither group.
+        # Only a caller with a join token is in neither group. A new machine uses such a token to join the
+        # cluster, either as a master, which adds a Raft member, or as a node's agent.
         role = "master" if attributes.resource == "members" else "agent"
         return (
             f"this join token is not for that: `orchestra token create --role {role}` makes one for {role}s"

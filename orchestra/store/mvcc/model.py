@@ -72,8 +72,9 @@ class SortTarget(IntEnum):
 class SortOrder(IntEnum):
     """The direction in which a range is sorted.
 
-    NONE sorts ascending, but with a quirk of etcd: a Range with a limit and no filters takes the first
-    `limit` + 1 keys in key order, and sorts only those by the sort target. ASCEND sorts the whole range.
+    ASCEND and DESCEND sort the whole range, and then apply the limit. NONE also sorts ascending, but copies a
+    quirk of etcd: if the Range has a limit and no min/max revision bounds, only the first `limit` + 1 keys
+    are read and sorted.
     """
 
     NONE = 0
@@ -97,7 +98,7 @@ class Range:
     serializable: bool = False
     sort_order: SortOrder = SortOrder.NONE
     sort_target: SortTarget = SortTarget.KEY
-    # Filters, of which 0 means none. They do not affect the result's `count`.
+    # Only keys within these bounds are returned; 0 means no bound. They do not affect the result's `count`.
     min_mod_revision: int = 0
     max_mod_revision: int = 0
     min_create_revision: int = 0
@@ -113,7 +114,7 @@ class Put:
     lease: int = 0
     # Return the key's previous version in the result.
     prev_kv: bool = False
-    # Keep the key's existing value, or its existing lease. Both are refused if the key does not exist.
+    # Keep the key's existing value, or its existing lease. With either, the Put fails if the key is missing.
     ignore_value: bool = False
     ignore_lease: bool = False
 

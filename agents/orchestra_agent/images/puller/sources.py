@@ -1,7 +1,8 @@
 """Lists the registries to ask for an image, and the credentials for each, in the order in which to try them.
 
-`jobs.py` calls it for each pull. A `Reference` is a parsed image name. One without a host is first looked up
-in the built-in registry of the masters. Mirrors and the node's own credentials come from the node's
+The node's image puller (`jobs.py`) calls it for each pull. A `Reference` is a parsed image name. Unlike in
+Kubernetes, the masters (control plane servers) have a built-in image registry, which is asked first for a
+name without a registry host, such as `web:1`. Mirrors and the node's own credentials come from the node's
 "registries file", which has the format of k3s's registries.yaml.
 """
 
@@ -30,9 +31,9 @@ class PullSource(NamedTuple):
     # has one URL for each master. A registry on a loopback address has two, HTTPS and then HTTP. Any other
     # has one.
     endpoints: Sequence[RegistryEndpoint]
-    # The digest (hash of the content) of the pod's pull secret that has the login; "" for the node's own
-    # login, or without a login. The node stores it with the pulled image, to remember which pull secrets give
-    # access to that image.
+    # If the login comes from one of the pod's pull secrets, the digest (hash of the content) of that secret.
+    # Otherwise "". The node stores it with the pulled image, to remember which pull secrets give access to
+    # that image.
     secret: str = ""
 
     @property
@@ -46,7 +47,8 @@ class PullSource(NamedTuple):
             if login := self.endpoints[0].login:
                 return f"{error} (as {login.username!r} of {'a pull secret' if self.secret else 'the node'})"
             return f"{error} (without credentials; a private image needs imagePullSecrets)"
-        # These two are phrases in error messages: the server speaks no TLS, or its certificate is untrusted.
+        # NO_TLS is the phrase in an error message for a server without TLS, and UNTRUSTED the phrase for a
+        # server whose certificate is not trusted.
         if causes.NO_TLS in str(error) and len(self.endpoints) == 1:
             return f"{error} (give it an http:// endpoint in the node's registries file)"
         if causes.UNTRUSTED in str(error):

@@ -27,7 +27,7 @@ def apply_fs_group(top: Path, group: int, *, skip_if_top_matches: bool) -> None:
     for path, status in walk(top):
         if not _has_group_access(status, group):
             os.chown(path, -1, group)
-            # Read the mode again: chown clears the set-ID bits of programs, and they must stay cleared.
+            # Read the mode again: chown clears an executable's setuid and setgid bits, which must stay off.
             os.chmod(path, stat.S_IMODE(os.stat(path).st_mode) | _required_bits(status))
 
 

@@ -1,6 +1,6 @@
 """The static files of the web dashboard, with their security and caching headers.
 
-`handler.py` serves them. Each file is read from the folder `page` once, and kept in memory compressed.
+`handler.py` serves them. Each file is read from PAGE_FOLDER once, and kept in memory compressed.
 """
 
 import gzip
@@ -26,7 +26,7 @@ _BASE_POLICY: Final = (
     "form-action 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 )
 _STRICT_POLICY: Final = f"{_BASE_POLICY}; style-src 'self'; frame-src 'self'; frame-ancestors 'none'"
-# xterm.js writes inline styles, so the terminal runs in a frame of its own that allows them.
+# The dashboard's web terminal uses xterm.js, which writes inline styles. So it has its own iframe and policy.
 _TERMINAL_POLICY: Final = f"{_BASE_POLICY}; style-src 'self' 'unsafe-inline'; frame-ancestors 'self'"
 
 

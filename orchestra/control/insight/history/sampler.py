@@ -1,8 +1,8 @@
 """Collects resource usage from the nodes, for the plots of the dashboard's history.
 
-It runs on the leading master (the one that runs the controllers). The `AgentHub` holds the connections
-("sessions") of the nodes' agents, and the master's informers. In each "round" the sampler asks every agent
-for a "reading" of each pod: a message with its usage since the last reading.
+It runs on the leading master, the control plane server that runs the controllers. The `AgentHub` holds the
+connections ("sessions") of the node agents, and the master's informers. In each "round" the sampler asks
+every agent for a "reading" of each pod: a message with its usage since the last reading.
 
 A "sample" is the usage at one time, which `pack` encodes as a few bytes. The sampler stores one for each pod
 and node, and the sums for each top-level workload, each namespace and the cluster. A "subject" is the key of
@@ -74,7 +74,7 @@ class UsageSampler:
             await yield_if_due()
             self._history.series.add(subject, pack(total._replace(time=now)))
         self._sums = {}
-        # This marks the samples up to now as complete, and drops the expired ones.
+        # This records that no more samples up to `now` will be added, and drops the expired ones.
         self._history.end_round(now)
 
     def _now(self) -> int:
@@ -83,11 +83,12 @@ class UsageSampler:
     async def _sample_node(self, node: str) -> None:
         if (session := self._hub.session(node)) is None:
             return
-        report = await self._hub.usage_queries.ask(session, metrics.READINGS)
+        # `report` is None if the agent does not answer in time.
+        report = await self._hub.usage_queries.ask(session, detail=metrics.READINGS)
         readings: Sequence[metrics.Reading] = report.readings[:_READINGS_MAX] if report else ()
         now = self._now()
         pods = self._hub.informers.of(kinds.POD)
-        node_sample = UsageSample(now)
+        node_sample = UsageSample(time=now)
         # The node's own CPU and memory usage come with its agent's last heartbeat.
         if (heartbeat := self._hub.usage(node)) is not None:
             node_sample = UsageSample(now, heartbeat.cpu_millis / 1000, heartbeat.memory_bytes)
@@ -98,8 +99,8 @@ class UsageSampler:
                 # A reading without a name has the node's network traffic.
                 node_sample = node_sample.plus(sample)
             elif pods.revision_of((reading.namespace, reading.name)) is not None:
-                # The pod still exists, as the informer has a revision of it. A node's sample sums up the
-                # container restarts of its pods.
+                # The pod has a resourceVersion in the informer's cache, so it still exists. Its container
+                # restarts since the last reading also count toward its node's.
                 node_sample = node_sample._replace(restarts=node_sample.restarts + sample.restarts)
                 self._add_pod(reading, sample)
         self._history.series.add((kinds.NODE.kind, "", node), pack(node_sample))

@@ -4,7 +4,7 @@ The `orchestra fleet` commands, which install and manage a cluster on a list of 
 reach these hosts through this module. `SshPool` owns the connections, and gives out a `RemoteShell` for each
 host. A "session" is SSH's term for one command on a connection.
 
-A script is run by the protocol of `script.py`, whose markers are unique texts in the host's output:
+The host reports its progress by printing "markers", unique strings that `script.py` defines:
 
 1. `login_command` starts sh, through sudo if necessary. If sudo needs a password, it prints the marker
    PROMPT.
@@ -63,8 +63,9 @@ _LOGINS_MAX = 8
 _PASSWORD_TRIES = 3
 # A script's standard input is sent in chunks of this size.
 _CHUNK_BYTES = 256 << 10
-# The longest path of a temporary folder that can hold the control sockets. The path of a Unix socket is
-# limited to about 100 bytes, and ssh appends 17 bytes to the path that it is given.
+# If the path of the system's temporary folder is longer than this, the control sockets go into /tmp. The path
+# of a Unix socket is limited to about 100 bytes, and must also hold a subfolder, the socket's name, and a
+# suffix of 17 bytes that ssh adds while it creates the socket.
 _FOLDER_LENGTH_MAX = 50
 
 
@@ -86,7 +87,7 @@ class CommandFailed(OrchestraError):
     """A script ended with an exit code other than 0."""
 
     def __init__(self, host: InventoryHost, result: ScriptResult) -> None:
-        output = last_lines(result.err.strip() or result.out, 20).removeprefix("error: ")
+        output = last_lines(result.err.strip() or result.out, count=20).removeprefix("error: ")
         super().__init__(output or f"a command on {host} ended with code {result.code}")
         self.result = result
 
@@ -98,8 +99,9 @@ class _PasswordNeeded(Unreachable):
 class _Connection:
     """The shared SSH connection to one host: an OpenSSH ControlMaster.
 
-    Its command is a shell that waits for input, so that it ends when this Python process exits. OpenSSH for
-    Windows cannot share a connection, so there each session logs in separately.
+    The ControlMaster runs a remote shell that only waits for input. When this Python process exits, that
+    input ends, and so does the connection. OpenSSH for Windows cannot share a connection, so there each
+    session logs in separately.
     """
 
     def __init__(self, host: InventoryHost, config: str, socket: Path, logins: asyncio.Semaphore) -> None:
@@ -124,7 +126,7 @@ class _Connection:
     async def session(self, command: str) -> SshProcess:
         """Starts a command on the host, and opens the ControlMaster first if there is none.
 
-        If the ControlMaster turns out to be dead, as after a reboot, ssh opens a separate connection.
+        If the ControlMaster's connection is broken, as after a reboot of the host, ssh logs in separately.
         """
         if IS_WINDOWS:
             async with self._logins:
@@ -169,7 +171,7 @@ class _Connection:
 
     async def _read_default_overrides(self) -> list[str]:
         """Asks ssh for its effective configuration, and returns the options that replace its defaults."""
-        process = await self._ssh("-G", "true")
+        process = await self._ssh(mode="-G", command="true")
         try:
             if await process.wait():
                 raise Unreachable(explain_ssh_failure(self._host, process.err.text()))
@@ -207,8 +209,8 @@ class RemoteShell:
         """Runs `sh -c script` on the host, with `args` as $1 and so on. It never retries the script.
 
         Secrets belong in `stdin`, because ps shows arguments. The timeout `seconds` counts from the script's
-        start, and a script that takes longer gets the exit code TIMED_OUT. A process that the script leaves
-        running must not keep the script's output open.
+        start, and a script that takes longer gets the exit code TIMED_OUT. A script that starts a background
+        process must redirect its stdout and stderr, or else ssh waits for that process too.
 
         Raises: Unreachable; CommandFailed, with `check`.
         """
@@ -244,8 +246,9 @@ class RemoteShell:
 
     async def _try_passwords(self, passwords: SudoPasswords) -> SshProcess:
         while len(self._refused) < _PASSWORD_TRIES:
-            # This returns a password that is already known, or else asks the user for one.
+            # This returns a password that the user typed earlier, as for another host, or else prompts.
             password = await passwords.next_for(str(self.host), self._refused)
+            # If the user types a refused password again, that counts as a try, but it is not sent.
             if password not in self._refused:
                 try:
                     process = await self._start(root=True, password=password)
@@ -288,7 +291,8 @@ class RemoteShell:
             err.clear()
             await process.write(password.encode(errors="surrogateescape") + b"\n")
             answered = await process.wait_until(has_answered)
-        # A prompt that is still there was not answered, or was repeated because the password was wrong.
+        # PROMPT is in the output now if there was no password to send, or if sudo asked again after a wrong
+        # one. sudo may also exit with an error about the password, which `wants_password` recognizes.
         if PROMPT in err.data or (not answered and wants_password(err.text())):
             raise _PasswordNeeded(
                 f"sudo on {self.host} needs a password: run this in a terminal, use --sudo-password-stdin, "

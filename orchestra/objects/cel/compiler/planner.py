@@ -10,7 +10,8 @@ its own fixed cost. The costs of nodes that always run together, such as one bra
 loop, are added up at compile time, and subtracted ("charged") in one operation each time that they run.
 
 NONE is CEL's empty optional, and ABSENT stands for a missing key or value. `kind_of` returns the name of a
-value's CEL type. ACCUMULATOR is the name of the hidden variable in which a macro collects its result.
+value's CEL type. `get_element` implements `container[key]` and `container.key`; if the container is an
+Optional, so is the result. ACCUMULATOR names the hidden variable in which a macro collects its result.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -29,10 +30,12 @@ Step = Callable[[EvalRun], Any]
 # Constants, has() and && have no cost, so a loop over them alone would be free. Each iteration is therefore
 # charged 1 unit of work, plus 1 for every _NODES_PER_WORK nodes in the loop's body.
 _NODES_PER_WORK: Final = 8
+# The work charged for catching an error, because Python's exceptions are slow.
+_CAUGHT_ERROR_WORK: Final = 8
 
 
 class _Planned(NamedTuple):
-    """A step, and the fixed cost of its nodes that the parent has yet to charge."""
+    """A step, and its fixed cost. The step does not charge that cost; an enclosing step must."""
 
     step: Step
     cost: int
@@ -41,6 +44,7 @@ class _Planned(NamedTuple):
 class ExecutionPlan(NamedTuple):
     """A compiled expression, and the slots that its EvalRun needs."""
 
+    # The step of the whole expression.
     run: Step
     # The declared variables that the expression uses. Their values go into the first slots, in this order.
     variables: dict[str, CelType]
@@ -79,8 +83,8 @@ class _Planner:
         # The slot of each declared variable that the expression uses.
         self.variables: dict[str, int] = {}
         self.local_slot_count = 0
-        # The slots of the enclosing folds' variables. They are negative, and so count from the end, because
-        # the number of declared variables in use is not known yet.
+        # The slots of the enclosing folds' variables, as negative indexes into `run.slots`. They come after
+        # the slots of the declared variables, whose number is not known until the whole tree is compiled.
         self._scope: dict[str, int] = {}
 
     def plan(self, node: ExprNode) -> _Planned:
@@ -139,8 +143,8 @@ class _Planner:
         accumulator = self._declare(node.name)
         planned_result = self.plan(result)
         slots = [self._declare(name) for name in node.value]
-        # Macros such as `optMap` define a local variable with a fold that does not loop: the accumulator is
-        # that variable. They mark such a fold by naming its loop variable UNUSED_VARIABLE.
+        # `opt.optMap(x, f(x))` expands to a fold that does not loop, and only binds `x` as its accumulator.
+        # Such a fold is recognized by the name of its loop variable, UNUSED_VARIABLE.
         if node.value == (UNUSED_VARIABLE,):
             fold_step = _binding_step(accumulator, planned_start.step, planned_result.step)
         else:
@@ -232,8 +236,8 @@ def _quantifier_step(
 
 
 def _defer_error(run: EvalRun, error: EvalError) -> EvalError:
-    """Drops the traceback of an error that may be raised again later, and charges work for catching it."""
-    run.charge_work(8)
+    """Prepares a caught error for being raised later: drops its traceback, and charges for catching it."""
+    run.charge_work(_CAUGHT_ERROR_WORK)
     return error.with_traceback(None)
 
 
@@ -284,6 +288,7 @@ def _unwrap_optional(value: Any) -> Any:
     """Unwraps an optional element of a literal, as in `[?x]`. Returns ABSENT if it is empty."""
     if type(value) is not Optional:
         raise EvalError(f"cannot initialize optional element from non-optional value {kind_of(value)}")
+    # The `value` of the empty optional is ABSENT.
     return value.value
 
 
@@ -325,10 +330,13 @@ def _map_step(steps: list[Step], optional: set[int]) -> Step:
 
 def _plan_special_operator(node: ExprNode, parts: list[_Planned]) -> _Planned | None:
     """Plans the operators that short-circuit or have a fast path. Returns None for an ordinary call."""
+    # In an operator's name, "_" stands for an operand: "_?._" is `a.?b`, and "_[?_]" is `a[?b]`. The name of
+    # the operator `in` is "@in".
     match node.name:
         case "_&&_" | "_||_":
             return _Planned(
-                _logic_step(parts[0].step, _with_charge(parts[1]), node.name == "_||_"), parts[0].cost
+                _logic_step(parts[0].step, _with_charge(parts[1]), decisive=node.name == "_||_"),
+                parts[0].cost,
             )
         case "_?_:_":
             return _Planned(
@@ -337,7 +345,8 @@ def _plan_special_operator(node: ExprNode, parts: list[_Planned]) -> _Planned | 
             )
         case "or" | "orValue":
             return _Planned(
-                _fallback_step(parts[0].step, _with_charge(parts[1]), node.name == "orValue"), parts[0].cost
+                _fallback_step(parts[0].step, _with_charge(parts[1]), unwraps=node.name == "orValue"),
+                parts[0].cost,
             )
         case "_[_]":
             operand = parts[0].step
@@ -424,7 +433,8 @@ def _fallback_step(optional: Step, otherwise: Step, unwraps: bool) -> Step:
 
 def _call_step(node: ExprNode, steps: list[Step]) -> Step:
     """Returns the step of an ordinary call, which picks the overload by the arguments' run-time types."""
-    # `get` looks the argument types up in a cache. On a miss, `choose` finds the overload and caches it.
+    # `functions` is a dict that caches implementations by the Python types of the arguments. On a miss, its
+    # method `choose` picks one of the function's overloads, and caches it.
     functions = dispatcher(tuple(node.overloads))
     if len(steps) == 2:
         # The most common case avoids building a list.

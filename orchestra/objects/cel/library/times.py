@@ -1,11 +1,12 @@
 """CEL's functions and operators for timestamps and durations.
 
 Getters such as `getHours` use UTC unless they are given a time zone. Each implementation's first argument,
-`run`, is the current evaluation, whose budget of CPU time is charged in units of "work".
+`run`, is the current evaluation. Besides Kubernetes' cost limit, Orchestra limits an evaluation's "work", an
+estimate of its time and memory. `run.charge_work` subtracts from that budget, and raises if it runs out.
 
-`function` declares `name(a, b)` or an operator, and `method` declares `a.name(b)`. Both take the name, the
-argument types, the result type and the implementation. `checked_int` raises EvalError for a number that does
-not fit in 64 bits.
+`function` declares `name(a, b)` or an operator ("_+_" is `a + b`), and `method` declares `a.name(b)`. Both
+take the name, the argument types, the result type and the implementation. A type's `value_kind` is the name
+that its values have at run time. `checked_int` raises EvalError for a number that does not fit in 64 bits.
 """
 
 import re
@@ -30,6 +31,10 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _OFFSET: Final = re.compile(r"([+-]?)([01]?[0-9]|2[0-3]):([0-5]?[0-9])")
 # The work charged for a named time zone, which is read from a file unless it is cached.
 _ZONE_WORK: Final = 200
+# The work charged for each call of a timestamp's getter.
+_GETTER_WORK: Final = 8
+# Parsing a string is charged one further unit of work for every this many characters.
+_PARSED_CHARACTERS_PER_WORK: Final = 64
 
 _TIMESTAMP_GETTERS: Final[dict[str, Callable[[datetime], int]]] = {
     "getFullYear": lambda moment: moment.year,
@@ -71,7 +76,7 @@ def _conversion_from_string(parse: Callable[[str], object], name: str) -> Functi
     """Returns a CEL function that parses a string. `name` is the result's type, as error messages call it."""
 
     def parsed(run: EvalRun, text: str) -> object:
-        run.charge_work(PARSING_WORK + len(text) // 64)
+        run.charge_work(PARSING_WORK + len(text) // _PARSED_CHARACTERS_PER_WORK)
         try:
             return parse(text)
         except ValueError:
@@ -86,7 +91,7 @@ def _zone(run: EvalRun, name: str) -> tzinfo:
     if match := _OFFSET.fullmatch(name):
         offset = timedelta(hours=int(match[2]), minutes=int(match[3]))
         return timezone(-offset if match[1] == "-" else offset)
-    run.charge_work(_ZONE_WORK + len(name) // 64)
+    run.charge_work(_ZONE_WORK + len(name) // _PARSED_CHARACTERS_PER_WORK)
     try:
         return parse_zone(name)
     except ValueError:
@@ -95,7 +100,7 @@ def _zone(run: EvalRun, name: str) -> tzinfo:
 
 def _timestamp_getter(extract: Callable[[datetime], int]) -> Function:
     def getter(run: EvalRun, timestamp: Timestamp, zone: str = "") -> int:
-        run.charge_work(8)
+        run.charge_work(_GETTER_WORK)
         try:
             return extract(
                 (_EPOCH + timedelta(microseconds=timestamp.ns // 1000)).astimezone(_zone(run, zone))

@@ -2,8 +2,9 @@
 
 The validation of the definition calls `check_schemas`, which runs three stages for each version.
 `structure.py` checks that the schema is structural, `defaults.py` checks its default values, and `costs.py`
-compiles its CEL rules and checks their estimated cost. A `node` is a compiled schema. The work is limited by
-a budget of "steps", each of which is about a microsecond of CPU time (see `work_limit.py`).
+compiles its CEL rules and checks their estimated cost. `compile_node` turns a schema into a tree of
+`SchemaNode`s. The work is limited by a budget of "steps", each of which is about a microsecond of CPU time
+(see `work_limit.py`).
 """
 
 import re
@@ -25,12 +26,13 @@ from orchestra.pb import apiextensions
 
 Version: TypeAlias = apiextensions.CustomResourceDefinitionVersion
 
-# The budget for all schemas of one definition. The largest ones in well-known Helm charts use a twentieth.
+# The budget for all schemas of one definition. The largest definitions in well-known Helm charts use 5% of
+# it.
 STEPS_MAX: Final = 4_000_000
 _SELECTABLE_MAX: Final = 8
 _FORMATS_REPORTED_MAX: Final = 20
-# Matches a serialized JSONSchemaProps with the type `string` and a `format`, which is the next field. The
-# group is the length of the format's name.
+# Matches two adjacent fields in the protobuf encoding of a JSONSchemaProps: `type` (tag 0x2a) with the value
+# "string", and the start of `format` (tag 0x32). The group captures the length byte of the format's name.
 _FORMAT_OF_STRING: Final = re.compile(rb"\x2a\x06string\x32([\x01-\x7f])")
 
 
@@ -55,15 +57,17 @@ def check_schemas(errors: FieldErrors, versions: Iterable[Version], stored: Iter
             continue
         props = version.schema.openAPIV3Schema
         try:
-            if check_structure(
+            is_structural = check_structure(
                 errors, props, schema_path, budget, has_status=version.subresources.HasField("status")
-            ):
+            )
+            if is_structural:
                 root = compile_node(props)
                 roots.append(root)
-                # A client also runs this code, to check a manifest before sending it. It sets
-                # `errors.compiles` to False, which means "do not compile CEL rules" (`has_rules`). It may
-                # also lack the packages for CEL and RE2. The server runs the checks that a client skips.
-                if not root.has_rules or (errors.compiles and is_installed("cel_expr_python")):
+                # The command line also runs this code, to check a manifest before sending it. It turns off
+                # the compilation of CEL (`errors.compiles`), and may lack the packages for CEL and RE2. The
+                # server runs the checks that are skipped for these reasons.
+                has_cel_rules = root.has_rules
+                if not has_cel_rules or (errors.compiles and is_installed("cel_expr_python")):
                     _check_defaults_and_rules(errors, root, schema_path, budget)
                 _check_selectable_fields(errors, version, root, f"{path}.selectableFields")
         except TooManySteps:

@@ -3,13 +3,14 @@
 `validate_pod_spec` calls the sibling modules for containers, volumes, affinity and so on, and checks the
 remaining fields itself. Source: Kubernetes' ValidatePodSpec.
 
-`errors.lenient` collects violations of rules that Orchestra 0.4.0 did not enforce. Kubernetes' REST API
-rejects an object with such a violation. For compatibility, Orchestra's own gRPC API accepts it with a
-warning, and Orchestra's controllers may write it too.
+`errors.lenient` is for rules that the earlier release Orchestra 0.4.0 did not enforce. Breaking one is an
+error in the Kubernetes REST API. For compatibility, it is only a warning in Orchestra's own gRPC API and in
+writes by Orchestra's controllers.
 
-`errors.with_kubernetes_path(ours, theirs)` is for errors that Kubernetes reports at another field path than
-we do: REST clients see `theirs`. `errors.one_of` also accepts "", unless it is called with `optional=False`.
-`ip_problem` and the functions in `names` are syntax checks, which return an error message or None.
+`errors.with_kubernetes_path(ours, theirs)` returns a view of `errors` for a field whose errors Kubernetes
+reports at another path: REST clients see `theirs`, and other clients `ours`. `errors.one_of` also accepts "",
+unless it is called with `optional=False`. `ip_problem` and the functions in `names` are syntax checks, which
+return an error message or None. `errors.check` runs one, and returns whether the value passed.
 """
 
 from collections.abc import Mapping
@@ -43,8 +44,8 @@ _CACHED_BYTES_MAX = 16 * 1024
 
 def validate_pod(errors: FieldErrors, pod: core.Pod) -> None:
     """Checks a pod."""
-    # This encoding gives the volume with the ServiceAccount's token a fixed name in place of its random one,
-    # so the pods of one template have equal bytes.
+    # The pods of one template differ in the random name of their ServiceAccount token volume. This encoding
+    # replaces that name with a fixed one, so that they share an entry in the cache of `_is_valid_spec`.
     data = encode_for_cache(pod.spec)
     if len(data) > _CACHED_BYTES_MAX or not _is_valid_spec(data):
         _validate_spec_of_pod(errors, pod.spec)
@@ -81,7 +82,9 @@ def _validate_spec_of_pod(errors: FieldErrors, spec: core.PodSpec) -> None:
 def validate_pod_template(errors: FieldErrors, template: core.PodTemplateSpec, path: str) -> None:
     """Checks a pod template."""
     # Kubernetes leaves `metadata` out of the paths of a template's labels and annotations.
-    validate_labels(errors, template.metadata.labels, f"{path}.metadata.labels", f"{path}.labels")
+    validate_labels(
+        errors, template.metadata.labels, f"{path}.metadata.labels", kubernetes_path=f"{path}.labels"
+    )
     if annotations := template.metadata.annotations:
         annotations_path = f"{path}.metadata.annotations"
         annotation_errors = errors.with_kubernetes_path(annotations_path, f"{path}.annotations")
@@ -185,9 +188,9 @@ def _validate_names(errors: FieldErrors, spec: core.PodSpec, path: str) -> None:
             errors.check(f"{path}.{field}", value, check)
     errors.check_if_set(path, spec, "runtimeClassName", names.dns_subdomain)
     for index, alias in enumerate(spec.hostAliases):
-        (errors.lenient if alias.ip else errors).check(
-            f"{path}.hostAliases[{index}].ip", alias.ip, ip_problem
-        )
+        # A missing IP is always an error, but a malformed one may be only a warning.
+        ip_errors = errors.lenient if alias.ip else errors
+        ip_errors.check(f"{path}.hostAliases[{index}].ip", alias.ip, ip_problem)
         for number, hostname in enumerate(alias.hostnames):
             errors.check(f"{path}.hostAliases[{index}].hostnames[{number}]", hostname, names.dns_subdomain)
 

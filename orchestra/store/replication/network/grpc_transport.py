@@ -1,9 +1,10 @@
 """The transport between the members of the store's Raft group, over the gRPC service Peers.
 
 Each member opens a stream to every other member (a "link"), and sends only on the streams that it opened. It
-receives on the streams that its peers open to its server. The master creates the transport, and passes it to
-its `Member`, the object that runs Raft. The "membership" is the list of members and their addresses in the
-Raft log. An "incarnation" is a random id for one run of a member's process.
+receives on the streams that its peers open to its server. Each master (control plane server) is one member.
+It creates the transport, and passes it to its `Member`, the object that runs Raft. The "membership" is the
+list of members and their addresses in the Raft log. An "incarnation" is a random id for one run of a member's
+process.
 """
 
 import asyncio
@@ -47,9 +48,9 @@ class GrpcTransport:
     ) -> None:
         """Creates the transport.
 
-        `hello` answers the RPC Hello, with which peers ask for this member's view of the cluster. `guard`
-        authorizes incoming calls; without it, every caller is accepted. `tls` returns the TLS settings for
-        calling an address.
+        `hello` answers the RPC Hello, with which peers ask this member for the cluster's id, leader and
+        membership. `guard` authorizes incoming calls; without it, every caller is accepted. `tls` returns the
+        TLS settings for calling an address.
         """
         self._tls = tls
         self._server = PeersServer(hello, guard)
@@ -61,9 +62,9 @@ class GrpcTransport:
         self._peers: dict[int, tuple[str, ...]] = {}
         # The addresses of peers that are not in that membership but have an open stream to this member.
         self._unlisted_peers: dict[int, tuple[str, ...]] = {}
-        # For each unreachable member that has connected and announced new addresses: its addresses in the
-        # membership at that time, and the new ones. The new ones are tried first, until the membership has
-        # different addresses for that member.
+        # A member that this one could not reach may connect from its side and announce new addresses. This
+        # maps its id to (its addresses in the membership at that time, the announced addresses). The
+        # announced ones are tried first, until that member's addresses in the membership change.
         self._moved: dict[int, tuple[tuple[str, ...], tuple[str, ...]]] = {}
         # Fallback addresses; see `identify`.
         self._hints: Mapping[int, Sequence[str]] = {}
@@ -86,7 +87,7 @@ class GrpcTransport:
         addresses: Sequence[str] = (),
         hints: Mapping[int, Sequence[str]] | None = None,
     ) -> None:
-        """Sets this member's cluster id, member id and peer addresses. No link is opened before that.
+        """Sets this member's cluster id, member id and own addresses. No link is opened before that.
 
         `hints` has further addresses of peers, in case those in the membership are out of date.
         """
@@ -119,13 +120,14 @@ class GrpcTransport:
         busy but alive, which prevents needless elections (see `busy_notifier.py`). A leader tells all peers,
         and a follower its leader. `leader` is 0 if there is none.
         """
-        # Passing 0 as the term turns off these notifications for that peer.
         leads = self._identity is not None and leader == self._identity.member
         for peer, link in self._links.items():
-            link.report_on_time(term if leads or peer == leader else 0)
+            should_notify = leads or peer == leader
+            # With the term 0, the thread sends nothing to this peer.
+            link.report_on_time(term if should_notify else 0)
 
     def tls_changed(self) -> None:
-        """Makes the links that have no TLS switch to it, if the TLS settings now allow that."""
+        """Reopens each unencrypted link with TLS, if `tls` now returns TLS settings for its address."""
         for link in self._links.values():
             link.tls_changed()
 

@@ -1,8 +1,8 @@
 """Applies committed Raft entries to the key-value state machine, and completes the writes that wait for them.
 
 The Raft loop (`driver.py`) calls it with one "slice" of entries at a time, and yields to the event loop
-between slices. The data of an entry is a header followed by an encoded command. The header names the member
-that proposed the command, and its sequence number there.
+between slices. The data of an entry is a header followed by an encoded command. The header has the id of the
+member that proposed the command, and the sequence number that this proposer gave it.
 
 A "proposal" is a write that this member has submitted to Raft, and whose caller waits for the result. The
 `LocalStore` serves reads and watches from the state machine, and its `applied()` notifies the watches.
@@ -27,8 +27,8 @@ from orchestra.store.replication.requests.proposals import (
 
 # The most entries in one slice. Applying them takes a few milliseconds.
 SLICE_ENTRIES = 128
-# A slice also ends when it has added this many events to the watch history, or removed as many. A single
-# expired lease or compaction can do that.
+# A slice also ends once the history of events that is kept for watches has grown or shrunk by this many. One
+# entry can be enough: revoking an etcd lease adds an event for each of its keys, and a compaction drops many.
 _SLICE_EVENTS = 1000
 
 
@@ -71,7 +71,7 @@ class EntryApplier:
                 break
             if entry.term != self.applied_term:
                 self.applied_term = entry.term
-                # Proposals that were sent in earlier terms can no longer commit, so they are sent again.
+                # A proposal from an earlier term that has not been applied by now is lost, and is sent again.
                 proposals.on_term_applied(entry.term)
             if entry.kind is not EntryKind.NORMAL or not entry.data:
                 # The entry has no command, so only the applied index advances.
@@ -108,7 +108,8 @@ class EntryApplier:
         """Switches to the machine that was restored from the leader's snapshot."""
         self.machine = machine
         self.applied_term = mark.term
-        # This fails all proposals that were sent, because the snapshot does not show which were applied.
+        # A waiting proposal that was already sent to a leader may or may not be included in the snapshot.
+        # Its result is unknown, so this call fails it.
         self._proposals.on_snapshot_installed()
         self._store.replace(machine)
 
