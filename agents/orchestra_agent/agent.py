@@ -1,4 +1,4 @@
-"""Runs the agent of one node: takes over the running pods, starts all background tasks, and shuts down.
+"""Runs the node agent (Orchestra's kubelet): takes over running pods, starts all tasks, and shuts down.
 
 `main.py` calls `Agent.run`. The agent's components are created and connected in `daemon/parts.py`.
 
@@ -15,7 +15,8 @@ The components in `parts` include:
     store            the on-disk copy of the node's objects, from which it starts without a master
     persistence      saves other components' state in `store`, and loads it at the start
     identity         the node's TLS credentials; `tokens` are the pods' ServiceAccount tokens
-    lease            the masters' promise not to start this node's pods elsewhere until a certain time
+    lease            the masters' promise not to replace this node's StatefulSet pods before a certain time
+                     (not a Lease object); the node kills those pods if the promise is not renewed in time
     node_port_proxy  a userspace proxy for Services; its `catalog` has all Services and EndpointSlices
     ingress          runs the node's proxy for Ingresses, as a static pod
     scale_to_zero    asks the master to start a workload without replicas when traffic arrives for it
@@ -95,15 +96,21 @@ class Agent:
             recovered = await runtime.recover()
             # What the previous agent has saved on disk, such as the node's address, pods and Services.
             stored = await asyncio.to_thread(parts.store.load, boot_id())
-            # Without Linux namespaces, a container cannot have its own root file system. It can then use only
-            # a "pushed folder": an application's files that `orchestra push` uploaded without a base image.
+            # Without Linux namespaces, a container cannot have its own root file system. It can then only run
+            # from a "pushed folder": plain application files, uploaded with the command `orchestra push`.
             parts.images.only_pushed_folders = runtime.isolation != NAMESPACES
-            # Whether no container of the previous agent is still running.
-            idle = not recovered.running
-            # Given the uid and gid maps of a rootless agent (one with a nonzero `host_uid`), `open` discards
-            # the images that were unpacked with other maps. None skips that check.
-            await parts.images.open(user_ids.agent_namespace.maps if idle and user_ids.host_uid() else None)
-            address = NodeAddress(settings.address, settings.masters, stored.address, idle=idle)
+            none_running = not recovered.running
+            # A rootless agent runs in a user namespace. If that namespace's uid and gid maps have changed,
+            # the unpacked images have the wrong file owners, and `open` deletes them. Passing None prevents
+            # that while containers may still use the images.
+            id_maps = user_ids.agent_namespace.maps if none_running and user_ids.host_uid() != 0 else None
+            await parts.images.open(id_maps)
+            address = NodeAddress(
+                configured=settings.address,
+                masters=settings.masters,
+                former=stored.address,
+                idle=none_running,
+            )
             await address.find()
             # The spawner holds the proxy's listening sockets too, so they stay open while the agent restarts.
             parts.node_port_proxy.use_sockets(runtime)
@@ -113,13 +120,12 @@ class Agent:
             parts.node_port_proxy.on_port = parts.reporter.record_port
             if stored.services:
                 parts.node_port_proxy.catalog.load(stored.services)
-            # This creates the components that need the runtime. `lease_ns` is when the previous agent's lease
-            # ends. Unless it is renewed, the node then stops its at-most-one pods, such as a StatefulSet's.
+            # This creates the components that need the runtime. `lease_ns` is when the current `lease` ends.
             parts.assemble(runtime, address, recovered.lease_ns)
             await asyncio.to_thread(parts.known_volumes.load)
-            # Where cluster IPs do not work in the machine's own network, `fallback` gives each Service a
-            # loopback address instead. This restores the addresses that the previous agent chose.
-            parts.fallback.restore(stored.loopback, idle=idle)
+            # If cluster IPs do not work on the host network, `fallback` gives each Service a loopback address
+            # for the pods that use that network. This restores the addresses that the previous agent chose.
+            parts.fallback.restore(stored.loopback, idle=none_running)
             network = parts.network
             # The stored state is the cluster's address ranges, and the NetworkPolicies.
             await network.open(stored.network, stored.policies, has_pods=bool(recovered.sandboxes))
@@ -140,9 +146,9 @@ class Agent:
                 # The event `synced` is set once a master has sent all objects for this node.
                 network.start(parts.supervisor, parts.session.synced)
                 for message in (*damage_messages, *stored.damaged):
-                    parts.reporter.record(
-                        None, instructions.RecordEvent("Warning", "DamagedFile", message, "")
-                    )
+                    event = instructions.RecordEvent("Warning", "DamagedFile", message, container="")
+                    # With None, the Event is about the node.
+                    parts.reporter.record(None, event)
                 parts.persistence.start(stored, parts.supervisor)
                 parts.ingress.start(
                     stored.ingress, parts.supervisor, parts.updates.start_static, parts.reporter.record
@@ -159,19 +165,20 @@ class Agent:
                 await parts.static_pods.sync()
                 parts.supervisor.start("static", parts.static_pods.run)
                 parts.supervisor.start("session", parts.session.run)
-                # `registration` has the masters' addresses, as the last master has sent them. This task
-                # stores each change of them, for the next agent and for pods.
+                # Each master tells the agent the addresses of all masters, which `registration` holds. This
+                # task saves them whenever they change, for the next agent and for pods.
                 parts.supervisor.start(
                     "masters", partial(parts.identity.remember_masters, parts.session.registration)
                 )
+                # This task renews the node's certificate, and the pods' tokens if the cluster's CA changes.
                 parts.supervisor.start(
-                    "identity", partial(parts.identity.run, parts.session, parts.tokens.renew)
+                    "identity", partial(parts.identity.run, parts.session, renew_tokens=parts.tokens.renew)
                 )
                 parts.supervisor.start("volumes", parts.provisioner.run)
                 parts.supervisor.start("disks", parts.disks.run)
                 parts.supervisor.start("known-volumes", parts.known_volumes.run)
-                # After the cluster is restored from a backup, the master's objects are out of date, so the
-                # node keeps its own pods and endpoints for a grace period. This task ends that period.
+                # After the cluster is restored from a backup, the master's objects are out of date. So for a
+                # grace period the node keeps its pods and endpoints as they are. `updates.run` ends it.
                 parts.supervisor.start("restore-grace", parts.updates.run)
                 parts.supervisor.start("scale-to-zero", parts.scale_to_zero.run)
                 parts.supervisor.start("pressure", parts.evictions.run)
@@ -232,8 +239,8 @@ class Agent:
     def _create_death_notice(self, linger_s: float) -> DeathNoticeUpdater:
         """Prepares the "death notice", a call that the spawner makes if the agent dies.
 
-        With it, the spawner tells the master that the node's pods still run, and for how long to wait for the
-        next agent. `parts.instance` is the random id of this run of the agent.
+        With it, the spawner "vouches" for the node's pods: it tells the master that they still run, and how
+        long to wait for the next agent. `parts.instance` is the random id of this run of the agent.
         """
         parts = self.parts
         restart_s = RESTART_SECONDS if linger_s < 0 else min(RESTART_SECONDS, int(linger_s))
@@ -252,12 +259,13 @@ class Agent:
             await parts.address_change.address_changed(former)
             await parts.network.sync()
         parts.store.save_address(parts.address.value)
-        # `changes` yields the previous address. It also yields when the machine loses its address without
-        # getting another, or gets the same one back, and then `before` equals `now`.
+        # `changes` yields the previous address. `before` equals `now` if the address has only disappeared
+        # from the machine's interfaces, or has reappeared there.
         async for before in parts.address.changes():
             now = parts.context.node.address = parts.address.value
             parts.store.save_address(now)
             await parts.node_port_proxy.move(now)
+            # `configure` adapts the node's network to the address, and `sync` updates the rules for Services.
             await parts.network.configure()
             await parts.network.sync()
             parts.reporter.node_changed()
@@ -270,7 +278,7 @@ class Agent:
     async def _stop_if_displaced(self) -> None:
         """Stops the pods when another machine has this node's name, for example a clone of its disk."""
         # `version` counts the changes of `registration`. `displaced` means that a master has refused this
-        # agent, because another agent that is certainly alive has registered under its name.
+        # agent, because another agent is registered under its name and is still sending messages.
         registration = self.parts.session.registration
         while True:
             seen = registration.version
@@ -284,7 +292,8 @@ class Agent:
             await first_of(
                 stop.wait(),
                 self.parts.supervisor.wait_for_failure(),
-                # This fails if the masters permanently refuse to let a node without pods join.
+                # This raises if the masters have permanently rejected the token for joining the cluster. On a
+                # node that has pods it does not raise, so that they keep running.
                 self.parts.identity.fail_if_refused(has_pods=has_pods),
             )
         except SupervisedFailure as error:

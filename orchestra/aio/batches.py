@@ -1,8 +1,9 @@
 """Wakes or cancels many tasks in small batches, spread over several event loop iterations.
 
-Every task that is woken runs in the next iteration, before it has a chance to yield. Waking thousands at once
-would therefore block the loop. That many are affected when a master (a control-plane server) closes the
-streams of all node agents, or when a connection with many open calls is lost.
+All tasks that are woken together run in the next iteration, and the loop handles no I/O until each has
+reached its next `await`. Waking thousands at once would therefore block it. That many are affected when a
+master (a control-plane server) closes the streams of all node agents, or when a connection with many open
+calls is lost.
 """
 
 import asyncio
@@ -12,12 +13,12 @@ from typing import Final, TypeVar
 
 T = TypeVar("T")
 
-# Closing the stream of one node agent takes about 0.5 ms, in steps that span several event loop iterations.
-# Without a pause between batches, the steps of many batches would pile up in one iteration.
+# Closing the stream of one node agent takes about 0.5 ms of work, spread over several event loop iterations.
+# The pause lets one batch finish that work before the next begins.
 BATCH_SIZE: Final = 16
 _PAUSE_SECONDS: Final = 0.012
-# The pause for closing streams whose agents then all reconnect to another master. It is longer so that they
-# do not overload that master, which has no way to slow these batches down.
+# A longer pause, for closing the streams of agents that then reconnect to another master. It keeps them from
+# overloading that master.
 LONG_PAUSE_SECONDS: Final = 0.05
 
 

@@ -53,8 +53,8 @@ async def proxy_request(
 
         response = await proxy_request(client, "services", "default", "web:http", "/healthz")
 
-    `kind` is "pods" or "services". `target` is NAME, NAME:PORT or SCHEME:NAME:[PORT]. `path` is
-    percent-encoded, and includes the query.
+    `kind` is "pods" or "services". `target` is NAME, NAME:PORT or SCHEME:NAME:PORT, where the last form may
+    have an empty port, as in "https:web:". `path` is percent-encoded, and includes the query.
 
     `timeout` limits the whole request in seconds, and `limit_bytes` the response's body. Raises: ApiError.
     """
@@ -69,7 +69,8 @@ async def proxy_request(
                 pod = parsed.name
                 port = await pod_port(client, namespace, parsed)
             else:
-                # If the Service's workload is scaled to zero, scale it up until `stack` closes.
+                # Orchestra can scale an idle workload to zero. If this Service has such a workload, start it
+                # and keep it running until the request ends.
                 await keep_awake(client, namespace, parsed.name, stack)
                 pod, port = await service_endpoint(client, namespace, parsed)
             async with client.connect(namespace, pod, port) as remote, _as_socket(remote) as link:
@@ -151,8 +152,7 @@ async def _as_socket(remote: Exchange) -> AsyncIterator[socket.socket]:
 
 
 def _unverified_tls_context() -> ssl.SSLContext:
-    # As in Kubernetes, a pod's certificate is not verified, since no known CA signs it. The tunnel itself is
-    # authenticated up to the node.
+    # As in Kubernetes, a pod's certificate is not verified, since no known CA signs it.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE

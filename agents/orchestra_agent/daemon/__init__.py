@@ -1,7 +1,7 @@
-"""Assembles a node's agent: creates its components, passes messages between them, and shuts them down.
+"""Assembles the node agent (Orchestra's kubelet): creates its components, connects them, and shuts them down.
 
 `parts.py` connects the components, and `agent.py` in the package above runs them. `master_handler.py` and
-`updates.py` apply what the master sends, and `reporter.py` and `node_status.py` report back. `persistence.py`
-and `local_store.py` let a node run its pods without a master. `reset.py` and `cleanup.py` remove what an
-agent has left on a machine; the command line calls them while no agent runs.
+`updates.py` apply what the master (a control plane server) sends, and `reporter.py` and `node_status.py`
+report back. `persistence.py` and `local_store.py` let a node run its pods without a master. `reset.py` and
+`cleanup.py` remove what an agent has left on a machine; the command line calls them while no agent runs.
 """

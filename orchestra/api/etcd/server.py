@@ -1,6 +1,7 @@
 """Assembles the services of etcd's v3 API, and serves them on one port.
 
-A master (a control-plane server) with the built-in store starts this server if `--etcd-listen` is set; see
+By default, Orchestra keeps its data in its own Raft-replicated store instead of etcd. A master (a
+control-plane server) offers that store to etcd's clients if `--etcd-listen` is set; see
 `master/embedded_backend.py`. The functions at the end map each service's gRPC methods to their handlers.
 """
 
@@ -58,13 +59,14 @@ class EtcdServer:
         """Sets up the services.
 
         `backend` is the local member of the Raft group. `progress_seconds` is the interval of watches'
-        progress notifications. `access` has the master's access control and the ObjectStore that serves API
-        requests. If it is None, every caller is let in.
+        progress notifications. `access` has the `Gate`, which authenticates and authorizes callers, and the
+        ObjectStore behind the Kubernetes API. If it is None, every caller is let in.
         """
         gate = access[0] if access else None
         rng = rng or random.Random()
+        # Builds the ResponseHeader of each response.
         headers = HeaderFactory(backend)
-        # Wraps handlers as gRPC methods that fail with etcd's errors, and tracks their open streams.
+        # Wraps each handler, to convert its exceptions to etcd's status codes and to track its open streams.
         self._methods = MethodFactory(backend)
         self._leader_watch_task: asyncio.Task[None] | None = None
         # `requests.py` in this package enforces etcd's size limits for requests. Responses have none (-1).
@@ -74,11 +76,12 @@ class EtcdServer:
             # Authenticates and authorizes each call. RULES has the access rule of each method, and `refuse`
             # ends a denied call with the status that etcd's clients expect.
             guard=PortGuard(gate, RULES, refuse) if gate else None,
-            # Before parsing a request, rejects it if it has too many fields and list elements at any depth.
+            # Parsing a request with a huge number of fields would take too much memory. So one with more than
+            # ETCD_VALUES_MAX fields and list elements is rejected with etcd's error "too many operations".
             limit=partial(with_value_limit, values_max=ETCD_VALUES_MAX, refusal=TOO_MANY_OPS),
         )
-        # The keys below /registry/ are Kubernetes objects. A cluster-admin writes them directly. For other
-        # callers, `ObjectWrites` makes the write through the Kubernetes API, so that admission applies.
+        # The keys below /registry/ are Kubernetes objects. Unless the caller is a cluster-admin,
+        # `ObjectWrites` turns a put or delete of one into a Kubernetes API write, so that admission applies.
         self._add(pb, "KV", _kv(KvService(backend, headers, ObjectWrites(*access) if access else None)))
         watch = WatchService(backend, headers, progress_seconds=progress_seconds, rng=rng)
         self._add(pb, "Watch", {"Watch": watch.watch})
@@ -99,7 +102,8 @@ class EtcdServer:
         Raises: ListenError, UsageError.
         """
         port = await self._server.start(listen)
-        # This task ends the streams that require a Raft leader when none is known for too long.
+        # If the Raft group has no leader for too long, this task ends the streams whose clients have set
+        # etcd's "require leader" option.
         self._leader_watch_task = asyncio.create_task(self._methods.watch_leader())
         return port
 

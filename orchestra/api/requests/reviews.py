@@ -13,7 +13,7 @@ _GROUPS_MAX: Final = 256
 
 
 def reviewed_user(name: str, groups: Sequence[str]) -> User:
-    """Returns the user that a review asks about, with only the groups that it names. Raises: BadRequest."""
+    """Returns the user that a review asks about. No implicit groups are added. Raises: BadRequest."""
     if not (name or groups) or len(groups) > _GROUPS_MAX:
         raise BadRequest(f"a review names a user or a group, and at most {_GROUPS_MAX} groups")
     return User(name, tuple(groups))
@@ -22,7 +22,7 @@ def reviewed_user(name: str, groups: Sequence[str]) -> User:
 async def caller_rules(gate: Gate, namespace: str) -> list[rbac.PolicyRule]:
     """Returns the current RBAC rules of the caller in a namespace. Raises: ApiError.
 
-    `gate` is the master's access control.
+    `gate` is the API server's object that authenticates and authorizes requests.
     """
     # Start the caches of roles and bindings, and wait until they have every write so far.
     gate.authorizer.cache_roles()

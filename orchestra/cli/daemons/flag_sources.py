@@ -86,8 +86,9 @@ class MergedFlags(NamedTuple):
 class FlagSources:
     """The sources of a process's flags. Only the file can change, so each `read` parses it again.
 
-    `role` is "master" or "agent". `options` and `given_flags` are the values of all flags and the names of
-    those on the command line. Raises: UsageError for an invalid variable.
+    `role` is "master" or "agent". `options` is the parsed command line, with an attribute for every flag,
+    even one that has its default. `given_flags` names the flags that the user has typed.
+    Raises: UsageError for an invalid variable.
     """
 
     def __init__(
@@ -110,18 +111,20 @@ class FlagSources:
 
     def read(self) -> MergedFlags:
         """Reads the file, and merges the sources. Blocks. Raises: UsageError."""
-        values = written = _validated_entries(self.flags, _read_file(self.path)) if self.path else {}
-        if self._has_join_variable:
-            values = _without_join(values)
+        from_file = _validated_entries(self.flags, _read_file(self.path)) if self.path else {}
+        # The caller reads ORCHESTRA_JOIN if no flag has a join string. Drop the file's, so that it does.
+        values = _without_join(from_file) if self._has_join_variable else from_file
         for higher in (self._variables, self._command_line):
-            # A join string in a higher source replaces that of a lower one, even if they use different flags.
-            if _without_join(higher) != higher:
+            # For example, a join string in --token on the command line overrides one under `join` in the
+            # file.
+            has_join_string = _without_join(higher) != higher
+            if has_join_string:
                 values = _without_join(values)
             values = values | higher
         found = {name.replace("-", "_"): each.value for name, each in values.items()}
         options = SimpleNamespace(**vars(self._options) | found)
         overridden_keys = (
-            name for name in written if name not in values or values[name].value != written[name].value
+            name for name in from_file if name not in values or values[name].value != from_file[name].value
         )
         return MergedFlags(
             options, {name: each.origin for name, each in values.items()}, tuple(overridden_keys)
@@ -136,7 +139,8 @@ class FlagSources:
             flag = known.get(variable)
             origin = f"${variable}"
             if flag is None:
-                # Not an error: in a pod, Kubernetes may set variables like ORCHESTRA_MASTER_SERVICE_HOST.
+                # Not an error: Kubernetes gives pods a variable such as ORCHESTRA_MASTER_SERVICE_HOST for
+                # each Service, so the name of a Service may happen to produce the prefix.
                 near = _closest_name(variable.removeprefix(prefix), self.flags)
                 hint = f", did you mean ${prefix}{self.flags[near].attribute.upper()}?" if near else ""
                 self.warnings.append(f"{origin} names no flag and is ignored{hint}")
@@ -218,7 +222,7 @@ def _validated_value(flag: Flag, written: object, origin: str) -> _Value:
 
 
 def _convert(flag: Flag, written: object) -> Any:
-    # Both types hold several values. Only a "list" is split at commas.
+    # Flags of these two types may be repeated. `parse_flag_value` also splits a "list" value at commas.
     if flag.type not in ("list", "array"):
         return parse_flag_value(flag, _text(written))
     if isinstance(written, Mapping):

@@ -57,7 +57,7 @@ class ChangePrinter:
         With --dry-run=client it only prints.
         """
         settings = self._session.settings
-        # The namespace is explicit if it comes from the flag -n.
+        # With --dry-run=client, the printed object has a namespace only if the flag -n was given.
         if kind_of(obj).namespaced and (settings.is_namespace_explicit or not self.is_client_dry_run):
             obj.metadata.namespace = settings.namespace
         if not self.is_client_dry_run:

@@ -2,8 +2,10 @@
 
 `orchestra up` runs a local cluster as child processes. While it is idle, it "hibernates" to free its memory:
 it saves its state in a file, and replaces itself (exec) with a tiny waiting program. When there is work
-again, such as a signal or a child that has exited, that program execs this module, which takes over the same
-children. See `hosts/local/hibernation.py`. The only argument is the file descriptor of the saved state.
+again, such as a signal or a child that has exited, that program execs this module. An exec keeps the process
+id, so the cluster's processes are still its children. See `hosts/local/hibernation.py`.
+
+The only argument is the file descriptor of the saved state.
 """
 
 import asyncio
@@ -34,7 +36,7 @@ async def _resume(state: SavedState, stop: asyncio.Event) -> int:
     progress = ProgressPrinter(state["began"])
     cluster = ResumableCluster.resumed(state["cluster"], progress.say)
     # This runs the cluster until `_maintain` ends, then stops it and prints the outcome. It passes
-    # `_maintain` the HAProxyProvider, which downloads HAProxy if the machine has none.
+    # `_maintain` the HAProxyProvider, which downloads HAProxy (the Ingress proxy) if the machine has none.
     return await run_and_report(cluster, progress, partial(_maintain, state, cluster, stop))
 
 
@@ -44,8 +46,7 @@ async def _maintain(
     """Supervises the cluster until it is stopped or fails, and hibernates again when it is idle."""
     work = [hibernate_when_idle(cluster, haproxy, stop, began=state["began"], verbosity=state["verbosity"])]
     if state["awaits_route"]:
-        # HAProxy is downloaded only once the cluster has its first Ingress or Gateway route, and it has had
-        # none so far.
+        # The machine has no HAProxy, and the cluster has had no Ingress or Gateway route that needs it.
         work.append(_provide_haproxy(cluster, haproxy))
     await first_of(stop.wait(), cluster.failed.wait(), *work)
     # `failed` is set when the masters (the control plane's processes) do not start.
@@ -54,6 +55,7 @@ async def _maintain(
 
 
 async def _provide_haproxy(cluster: ResumableCluster, haproxy: HAProxyProvider) -> None:
+    """Waits for the cluster's first route, and then downloads HAProxy. Never returns."""
     from orchestra.client import Client, Credentials
 
     # Empty credentials suffice: a master trusts local connections from the Unix user that it runs as.

@@ -1,7 +1,7 @@
 """Turns PyYAML's syntax errors into messages that name the character or word at fault, and how to fix it.
 
 The readers of manifests and of configuration files call it. The result is an `Unreadable` exception with the
-line number. The module `invisible` finds and names characters that an editor does not show.
+line number. `invisible.in_line` returns a character in a line that an editor does not show, or "".
 """
 
 import json
@@ -23,7 +23,7 @@ _EXPLANATIONS = {
     "could not find expected ':'": 'a key without ":", or a text that needs quotes',
     "found unexpected end of stream": "the text ends inside a quoted string",
     "did not find expected <document start>": "the indentation does not fit the lines above",
-    # `tree.py` rejects more than DEPTH_MAX levels. Newer versions of libyaml also limit the depth themselves.
+    # Only newer versions of libyaml have this error. DEPTH_MAX is Orchestra's own limit for nesting.
     "exceeded maximum nesting depth": f"nested more than {DEPTH_MAX} levels deep",
 }
 _COMMENT = re.compile(r"\s*(//|/\*)")

@@ -1,4 +1,4 @@
-"""Downloads and unpacks image layers for `jobs.py`, each only once even if several pulls need it.
+"""Downloads and unpacks the layers of container images, each only once even if several pulls need it.
 
 A layer is downloaded to a file, so that an interrupted download can be resumed. A thread unpacks that file
 while it grows. The masters (control plane servers) have a built-in registry. For its images, other nodes
@@ -61,8 +61,8 @@ class _Download:
         async with aclosing(chunks):
             with self._path.open("ab") as file:
                 async for chunk in chunks:
-                    # Fails with ENOSPC if the chunk would bring the disk too near to the node's eviction
-                    # thresholds. `unpack` gets the same thresholds.
+                    # Fails with ENOSPC if the chunk would leave so little free space that the node is close
+                    # to evicting pods.
                     self._disk_budget.check(len(chunk))
                     file.write(chunk)
                     file.flush()
@@ -75,6 +75,7 @@ class _Download:
     def unpack(self, layer: ImageLayer, folder: Path) -> None:
         # The generator is closed here, or an error's traceback would keep the file open and its space in use.
         with closing(self._chunks()) as chunks:
+            # `thresholds` makes the unpacking fail too before the disk is so full that pods are evicted.
             unpack(chunks, layer, folder, self._disk_budget.thresholds)
 
     def _chunks(self) -> Generator[bytes, None, None]:
@@ -138,8 +139,8 @@ class LayerFetcher:
                     path.unlink()
                     if not offset and not peers:
                         raise FormatError(f"the layer {layer.blob.digest[:19]} is refused: {error}") from None
-                    # A power cut or a peer may have damaged the download, so it starts again from the
-                    # registry alone.
+                    # The bad bytes may have come from a peer, or from a partial file that a power cut has
+                    # damaged. So download the whole layer again, from the registry alone.
                     peers = ()
                 except OSError as error:
                     if error.errno in (errno.ENOSPC, errno.EDQUOT):
@@ -203,11 +204,11 @@ async def _chunks(
 async def _from_peer(
     url: str, source: PullSource, blob: Descriptor, offset: int
 ) -> AsyncGenerator[bytes, None]:
-    # The peer verifies this node's client certificate. The peer's certificate is not a server certificate,
-    # and is not verified. That is safe because the blob's digest is checked.
+    # Use the TLS settings for the masters' registry, which have this node's client certificate. The peer's
+    # own certificate is not verified. That is safe because the blob's digest is checked.
     tls = source.endpoints[0].tls if url.startswith("https:") else None
-    # With `in_cluster`, requests use no HTTP proxy, have short timeouts, and never log in. So the download
-    # below needs no `scope` for a registry token.
+    # With `in_cluster`, requests use no HTTP proxy, have short timeouts, and ask for no bearer token. `scope`
+    # below would be the scope of that token, so it is empty.
     session = RegistrySession(
         RegistryEndpoint(url, tls=tls, verifies=False, in_cluster=True, redirects=False)
     )

@@ -1,13 +1,14 @@
-"""Distinguishes a crashed agent, whose pods still run, from a lost machine.
+"""Distinguishes a crashed node agent (Orchestra's kubelet), whose pods still run, from a lost machine.
 
 The *spawner* is the process on a node that starts containers and outlives the node agent. When the agent
 dies, the spawner calls the master within moments to *vouch* for the pods: it confirms that they still run. It
 uses either the unary call Vouch, or the call Attend, which stays open until the next agent has connected.
 
-Each agent has a *session* with the master that runs the controllers: one gRPC stream, which begins with a
-*snapshot* of the objects that the node needs. When that stream breaks, the server of the sessions reports it
-here, and the node stays Ready for a short time, so that healthy pods keep their traffic. Only if no spawner
-calls and no agent returns is the node reported as lost to `Liveness`, which tracks all nodes' connections.
+Each agent has a *session* with the master (control plane server) that runs the controllers. It is one gRPC
+stream, which begins with a *snapshot* of the objects that the node needs. An agent that ends it on purpose
+sends the message Goodbye. When a stream breaks, `hub.py` reports that here, and the node stays Ready for a
+short time, so that healthy pods keep their traffic. Only if no spawner calls and no agent returns is the node
+reported as lost to `Liveness`, which tracks all nodes' connections.
 
 An *instance* is the id of one agent process. In a large cluster heartbeats are sent less often, so an agent
 notices a dead connection later. The *slack* (`Liveness.slack_ns`) is that additional delay. Times in
@@ -28,12 +29,11 @@ from orchestra.pb import agent_v1_pb2 as agent
 
 log = get_logger("agents")
 
-# How long a spawner has to call after its agent's stream broke: at least VOUCH_SECONDS, and at least
-# VOUCH_SHARE of the grace period after which the pods of a lost node are evicted.
+# How long a spawner has to call after its agent's stream broke, in a small cluster: `grace_seconds` of
+# CrashDetector times VOUCH_SHARE, but between VOUCH_SECONDS and VOUCH_SECONDS_MAX. The maximum is needed
+# because the pods of a dead node still get traffic meanwhile.
 VOUCH_SECONDS: Final = 0.1
 VOUCH_SHARE: Final = 0.25
-# The most time that a spawner gets in a small cluster. A dead node stays Ready meanwhile, and its pods get
-# traffic.
 VOUCH_SECONDS_MAX: Final = 5.0
 # Extra time for a spawner that has to load OpenSSL and do a TLS handshake.
 TLS_SECONDS: Final = 0.1
@@ -43,12 +43,11 @@ ATTEND_SECONDS: Final = 5.0
 # How long an agent that reconnects, for example through another master, has from the end of its session until
 # it has applied the initial snapshot of the next.
 RETURN_SECONDS: Final = 6.0
-# RETURN_SECONDS is extended by this many times the slack. That allows 1 × slack for the agent to notice that
-# its master is dead, and 3 × slack for a failed attempt to connect to a second master, which may be dead too.
+# The wait for such an agent is RETURN_SECONDS + RETURN_SLACKS * slack. The extra time lets it notice that its
+# master is dead (one slack), and fail to connect to a second master, which may be dead too (three slacks).
 RETURN_SLACKS: Final = 4
-# In a large cluster, agents that reconnect at the same time delay each other. So the wait for one agent goes
-# on while others keep completing their reconnection, at most LULL_SECONDS apart. This extends it to no more
-# than RETURN_SECONDS_MAX.
+# In a large cluster, agents that reconnect at the same time delay each other. So an expired wait is extended
+# if another agent has finished reconnecting in the last LULL_SECONDS, up to RETURN_SECONDS_MAX in total.
 LULL_SECONDS: Final = 3.0
 RETURN_SECONDS_MAX: Final = 60.0
 
@@ -61,7 +60,7 @@ class _Wait:
     instance: str
     # When the stream ended.
     since_ns: int
-    # Whether this is a wait for an Attend call, after Liveness was told that the agent will restart.
+    # Whether Liveness already expects the agent to restart, and this wait is for the spawner's Attend call.
     is_for_attend_call: bool = False
     # The latest `loop.time()` up to which the wait for a reconnecting agent may be extended. 0 for other
     # waits.
@@ -112,8 +111,9 @@ class CrashDetector:
         call = self._calls.get(node)
         if call is not None and call.instance == instance:
             # The spawner's call can arrive first: a lost packet delays the end of a stream.
-            # Liveness then expects a new agent within `call.seconds`, and does not count the node as lost.
-            self._liveness.disconnected(node, call.seconds, now_ns, instance)
+            self._liveness.disconnected(
+                node, restarting_seconds=call.seconds, now_ns=now_ns, instance=instance
+            )
             return
         seconds = self._vouch_seconds + (TLS_SECONDS if has_tls else 0)
         timer = asyncio.get_running_loop().call_later(seconds, self._wait_expired, node)
@@ -182,7 +182,7 @@ class CrashDetector:
                 del self._calls[node]
 
     def _is_newest(self, node: str, instance: str) -> bool:
-        """Whether no other agent has connected for the node since."""
+        """Whether `instance` is still the agent process that has connected last for this node."""
         state = self._liveness.state(node)
         return state is not None and state.instance == instance
 
@@ -210,9 +210,12 @@ class CrashDetector:
         if wait is not None and wait.instance == instance:
             self.cancel_wait(node)
             if not wait.is_for_attend_call:
-                self._liveness.disconnected(node, seconds, wait.since_ns, instance)
+                self._liveness.disconnected(
+                    node, restarting_seconds=seconds, now_ns=wait.since_ns, instance=instance
+                )
         else:
-            # The node counts as lost already, or the end of the agent's stream has not arrived yet.
+            # Either the node counts as lost already, and this marks it as restarting instead. Or the end of
+            # the agent's stream has not arrived yet, and this does nothing.
             self._liveness.restart_expected(node, instance, seconds, now_ns)
 
     def cancel_wait(self, node: str) -> None:
@@ -237,5 +240,7 @@ class CrashDetector:
             # The spawner has not called, so no new agent is expected any more.
             self._liveness.restart_given_up(node, wait.instance, wait.since_ns)
         else:
-            # None means that no restart of the agent is expected.
-            self._liveness.disconnected(node, None, wait.since_ns, wait.instance)
+            # No restart is expected, so the node counts as lost.
+            self._liveness.disconnected(
+                node, restarting_seconds=None, now_ns=wait.since_ns, instance=wait.instance
+            )

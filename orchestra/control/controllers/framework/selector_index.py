@@ -6,7 +6,8 @@ The controllers of Services' endpoints, PodDisruptionBudgets and HorizontalPodAu
 - A *group* is the pods of one namespace that have identical labels. Selectors are matched against groups, so
   another pod from the same template costs only one look-up.
 - A *selection* is the selector of one object, such as a Service, together with the groups that it matches.
-- A *tag* is an index key that narrows down which groups and selections have to be compared.
+- A *tag* is a namespace, alone or with one label, such as ("default", "app", "web"). A group is indexed under
+  all its tags and a selection under one, and the two are compared only if they share a tag.
 
 Dictionaries whose values are None serve as ordered sets.
 """
@@ -27,8 +28,8 @@ T = TypeVar("T")
 _Key = tuple[str, str]
 # Either (namespace,) or (namespace, label key, label value).
 _Tag = tuple[str, ...]
-# Called with the key of a selector's object, and with a pod before and after a change. A state of the pod
-# that the selector does not match is passed as None.
+# Called with the key of a selector's object, the old pod and the new pod. Either pod is None if it does not
+# exist, or if the selector does not match it.
 Handler = Callable[[_Key, core.Pod | None, core.Pod | None], None]
 
 
@@ -67,11 +68,7 @@ def _remove_from_index(index: dict[_Tag, dict[T, None]], tag: _Tag, item: T) -> 
 
 
 class PodSelectorIndex:
-    """The groups of all pods, and the selections of all controllers.
-
-    Its memory use is one entry for each pod, one for each tag of a group, one for each selection, and two
-    for each pair of a group and a selection that matches it.
-    """
+    """The groups of all pods, and the selections of all controllers."""
 
     def __init__(self, pods: Informer[core.Pod]) -> None:
         self.pods = pods
@@ -85,7 +82,8 @@ class PodSelectorIndex:
         """Registers a selector in the namespace of `key`. `handler` is called when a matching pod changes."""
         # `exact()` has the labels for which the selector requires one specific value.
         tags = _tags(key[0], tuple(selector.exact().items()))
-        # Index it under the label with the fewest selections so far, or else under the bare namespace.
+        # Any one of the required labels would do, since a matching group has them all. The least used one
+        # keeps the index's entries short. A selector without such labels is indexed under its namespace.
         tag = min(tags[1:] or tags, key=lambda each: len(self._selections_by_tag.get(each, ())))
         selection = _Selection(key, selector, handler, tag)
         self._selections_by_tag.setdefault(tag, {})[selection] = None
@@ -95,7 +93,7 @@ class PodSelectorIndex:
         return selection
 
     def _candidate_groups(self, tags: list[_Tag]) -> dict[_Group, None]:
-        """Returns the groups of the tag with the fewest groups. Any group with all the tags is among them."""
+        """Returns a superset of the groups that have all these tags: the groups of the rarest tag."""
         return min((self._groups_by_tag.get(tag, {}) for tag in tags), key=len)
 
     def remove(self, selection: _Selection) -> None:
@@ -202,9 +200,9 @@ class ControllerSelectors:
         return [each.key for each in self._shared.selections_of(pod) if each.handler is self._handler]
 
     def overlapping_keys(self, key: _Key, is_relevant: Callable[[core.Pod], bool]) -> list[_Key]:
-        """Returns the keys of this controller's other objects that share a relevant pod with an object.
+        """Returns the keys of this controller's other objects that select a pod which `key` selects too.
 
-        A key may occur more than once.
+        Only pods for which `is_relevant` returns true count. A key may occur more than once.
         """
         selection = self._selections.get(key)
         if selection is None:

@@ -1,7 +1,7 @@
 """Creates the Service kube-dns in kube-system whenever it is missing.
 
-Orchestra runs no DNS pods: the agent of each node answers the queries to this Service's cluster IP. A Service
-of the same name that a user has created, or pointed at other servers, is left unchanged.
+Orchestra runs no DNS pods: each node's agent (its kubelet) answers the queries to this Service's cluster IP.
+A user who runs other DNS servers can give the Service a selector or change its labels. It is then left alone.
 """
 
 from ipaddress import ip_address
@@ -65,7 +65,7 @@ class DnsServiceReconciler:
         if (service := services.get(*key)) is not None:
             networks = service_networks(cidrs.list())
             cluster_ips = map(ip_address, addresses_of(service))
-            # `is_served_by_nodes` is false for a Service that a user has created or pointed at other servers.
+            # `is_served_by_nodes` is false if a user has added a selector or changed the Service's labels.
             if is_served_by_nodes(service) and not all(
                 any(ip in each for each in networks) for ip in cluster_ips
             ):
@@ -73,7 +73,8 @@ class DnsServiceReconciler:
                 # reconcile creates the Service again.
                 await self._writes.delete(key, service)
             return DONE
-        # The default ServiceCIDR has the cluster's Service ranges, and in an annotation also its pod ranges.
+        # Orchestra records the cluster's pod CIDRs in an annotation of the default ServiceCIDR. So `ranges`
+        # has both the Service ranges and the pod ranges.
         ranges = ranges_of(default_cidr)
         # The nodes serve DNS in the IP family of the first pod range, so prefer a Service range of that
         # family.
@@ -84,7 +85,9 @@ class DnsServiceReconciler:
         conventional_ip = (
             str(network[_CONVENTIONAL_OFFSET]) if network.num_addresses > _CONVENTIONAL_OFFSET + 1 else ""
         )
-        allocation = addresses.get("", conventional_ip)
-        is_free = allocation is None or owning_service(allocation) == key
-        await self._writes.create(key, dns_service(network.version, conventional_ip if is_free else ""))
+        ip_address_object = addresses.get("", conventional_ip)
+        is_free = ip_address_object is None or owning_service(ip_address_object) == key
+        # With the address "", any free cluster IP is allocated.
+        service = dns_service(network.version, address=conventional_ip if is_free else "")
+        await self._writes.create(key, service)
         return DONE

@@ -2,17 +2,20 @@
 
 `routing.py` calls `translate`. It reads only its arguments, so a large Ingress can be translated in a thread.
 
-The route table merges the routes of all objects. A source is an object that defines routes, such as this
-Ingress, and a front is a port on which the proxies listen. A `HostKey` is a host name on one front, and a
+The route table merges the routes of all "sources", the objects that define routes, such as Ingresses. A
+"front" is a listener of the proxies, here on port 80 or 443. A `HostKey` is a host name on one front, and a
 `HostPart` has one source's rules and certificate name for that host. An empty `Match` matches every path.
 
 A rule forwards a request to `backends` after applying its `filters`, sends a `redirect`, or sends a fixed
-response (`answer`). Where it changes the path, `whole` is the complete new path, and `template` is the same
-with $1 to $9 for the groups of the rule's pattern (regular expression).
+response (`answer`). A `PathChange` replaces the request's path, either by the fixed text `whole`, or by
+`template`, in which $1 to $9 stand for the groups of the rule's pattern (regular expression).
 
-A rule's rank is the sort key for its precedence. Its tier is the first criterion: ROUTE (ordinary rules)
-comes before DEFAULT (fallbacks), and that before LAST. An Ingress is "refused" if it is too large, or has an
-annotation that Orchestra cannot honor safely, such as one that restricts access.
+A request gets the first matching rule in the order of the rules' "ranks". A rank begins with a `Tier`: ROUTE
+(ordinary rules) comes first, then DEFAULT (fallbacks, such as a default backend), then LAST. Within a tier,
+exact paths come first, and then longer paths before shorter ones.
+
+An Ingress is "refused" if it is too large, or has an annotation that is unsupported and unsafe to ignore,
+such as one that restricts access. `IngressSettings.refusals` has a message for each such annotation.
 """
 
 import re
@@ -61,9 +64,9 @@ class _Unranked(NamedTuple):
 
     rule: routes.Rule
     tier: Tier
-    # Set only for a rule that answers 503 in place of an invalid path: that path, as a regular expression.
-    # The rule matches a wider pattern (see `_invalid_path_rule`), but is ranked by the length of this one.
-    widens: str | None = None
+    # Set only for a rule from `_invalid_path_rule`: the user's invalid path, as a regular expression. Its
+    # length is used for the rank, in place of the length of the rule's own pattern.
+    invalid_pattern: str | None = None
 
 
 class Problem(NamedTuple):
@@ -147,8 +150,8 @@ def translate(ingress: networking.Ingress, dependencies: IngressDependencies) ->
 
 class _Translator:
     def __init__(self, ingress: networking.Ingress, dependencies: IngressDependencies) -> None:
-        # The command `orchestra up` deploys an application and generates an Ingress for it. The later tier
-        # lets a user's own Ingress for the same host win. Within one tier, the older Ingress wins a tie.
+        # The command `orchestra up` generates an Ingress for the application that it deploys. Its rules are
+        # only fallbacks, so that a user's own Ingress for the same host takes precedence.
         self._tier = Tier.DEFAULT if is_made_by_up(ingress) else Tier.ROUTE
         self._metadata = ingress.metadata
         self._spec = ingress.spec
@@ -165,6 +168,7 @@ class _Translator:
         self._problems[Problem(reason, message)] = None
 
     def _count_instructions(self, instructions: int) -> None:
+        """The callback to which `compile_pattern` reports the cost of a pattern. Enforces the limits."""
         self._instructions += instructions
         if instructions > _PATTERN_INSTRUCTIONS_MAX:
             raise PatternError("the pattern is too complex")
@@ -172,14 +176,17 @@ class _Translator:
             raise PatternError("the patterns of this Ingress are too complex together")
 
     def translate(self) -> Translation:
-        # A canary Ingress (an annotation of ingress-nginx) asks for a share of another Ingress's requests. It
-        # gets no rules at all here, so that it does not take over that Ingress's paths.
+        # In ingress-nginx, a canary Ingress gets a share of another Ingress's requests. Orchestra does not
+        # support that, and ignores a canary's rules, which might otherwise take all of those requests.
         rules = {} if self._settings.is_canary else self._rules()
         certificates = {} if self._settings.is_canary else self._certificates(rules)
         secured = frozenset(host for host, found in certificates.items() if host and found.covers(host))
         hosts: dict[HostKey, HostPart] = {}
         for host in {**rules, **certificates}:
-            served = [(rank_rule(it.rule, it.tier, widens=it.widens), it.rule) for it in rules.get(host, ())]
+            served = [
+                (rank_rule(it.rule, it.tier, widens=it.invalid_pattern), it.rule)
+                for it in rules.get(host, ())
+            ]
             https_rules = [each for each, _ in served]
             http_rules = https_rules
             if self._redirects_to_https(host, host in secured or host in self._dependencies.secured_hosts):
@@ -210,15 +217,16 @@ class _Translator:
                 if (rule := self._path_rule(path)) is not None:
                     host_rules.append(_Unranked(rule, self._tier))
                 else:
+                    substitute = self._invalid_path_rule(path)
                     host_rules.append(
-                        _Unranked(self._invalid_path_rule(path), self._tier, _proxy_pattern(path.path))
+                        _Unranked(substitute, self._tier, invalid_pattern=_proxy_pattern(path.path))
                     )
         hosts = frozenset(rules)
         if self._spec.HasField("defaultBackend"):
             rule = self._rule(routes.Match(), self._spec.defaultBackend)
             for host in rules:
-                # Skip a.example.com if the Ingress also has rules for *.example.com or for all hosts. Its
-                # default backend would take the requests that should fall through to those rules.
+                # Give a.example.com no default backend if the Ingress also has rules for *.example.com or for
+                # all hosts. A request that matches no path of a.example.com must try those rules next.
                 if host and hosts.isdisjoint({"", f"*.{host.partition('.')[2]}"} - {host}):
                     rules[host].append(_Unranked(rule, Tier.DEFAULT))
             # The default backend also serves unlisted hosts. If several Ingresses have one, an Ingress that
@@ -374,13 +382,15 @@ class _Translator:
         for tls in self._spec.tls:
             checked = self._dependencies.certificates[tls.secretName]
             if isinstance(checked, str):
-                # If Orchestra is asked to issue the certificate, the certificate controller reports on it.
+                # An annotation can ask Orchestra to issue the certificate. The controller that issues it then
+                # reports any problem, so no warning is needed here.
                 if not requested_issuer(self._metadata.annotations):
                     self._warn("InvalidCertificate", f"{checked}. HTTPS uses the default certificate")
                 continue
             if not tls.hosts and tls.secretName:
                 unlisted.append(checked)
             for host in tls.hosts:
+                # An entry without a secretName uses the default certificate, if that is valid for the host.
                 if tls.secretName or checked.covers(host):
                     found.setdefault(host, checked)
                 if tls.secretName and not checked.covers(host):
@@ -403,7 +413,10 @@ class _Translator:
         return found
 
     def _redirects_to_https(self, host: str, is_secured: bool) -> bool:
-        """Whether HTTP redirects to HTTPS. Names under localhost must work without a trusted certificate."""
+        """Whether HTTP requests for a host are redirected to HTTPS.
+
+        By default, hosts such as app.localhost are not, since a browser may not trust their certificate.
+        """
         by_default = is_secured and self._settings.ssl_redirect and not is_in_domain(host, "localhost")
         return by_default or self._settings.force_ssl_redirect
 
@@ -419,8 +432,10 @@ class _Translator:
         if path.type == routes.Match.PREFIX and ACME_CHALLENGE_PATH.startswith(f"{path.value}/"):
             challenges = copy_of(rule)
             challenges.path.value = ACME_CHALLENGE_PATH
-            # Keep the shorter path's rank, so that a user's explicit rule for ACME_CHALLENGE_PATH still wins.
+            # Forward the challenges with the original rule's rank. With the rank of its longer path, this
+            # copy could take precedence over a rule that a user has written for ACME_CHALLENGE_PATH.
             yield rank_rule(challenges)._replace(rank=original.rank)
         redirect = routes.Redirect(status=308, scheme="https")
         redirecting = rank_rule(routes.Rule(source=self._source, path=path, redirect=redirect))
+        # `is_widened` marks a rule from `_invalid_path_rule`, which the route table may move further back.
         yield redirecting._replace(rank=original.rank, is_widened=original.is_widened)

@@ -4,10 +4,9 @@ It supports the INI and the YAML format, with the folders group_vars and host_va
 with well-known names give hosts their roles: "master" (control plane) and "agent" (node). Only the variables
 in `_KEYS` are read. A host's `target` is the name or address to which ssh connects.
 
-A `TreeNode` is a parsed YAML value with its line number. For a mapping, `members` has the TreeNode of each
-key. `mapping_entries(node, what, known)` returns the members after checking that the node is a mapping, with
-only the `known` keys if these are given; `what` names it in errors. `locate_errors` adds the file and the
-line to the errors of its block.
+A `TreeNode` is a parsed YAML value with its line number. If it is a mapping, `members` maps each key to the
+TreeNode of its value. `mapping_entries` returns `members`, or raises InventoryError if the node is not a
+mapping. `with locate_errors(path)` adds the file's path and the line to the errors raised inside it.
 """
 
 import graphlib
@@ -15,7 +14,7 @@ import re
 import shlex
 from collections import defaultdict
 from collections.abc import Mapping
-from dataclasses import field, replace
+from dataclasses import field
 from pathlib import Path
 
 from orchestra.base.records import dataclass
@@ -43,8 +42,8 @@ _ROLE_OF_GROUP = {
     **dict.fromkeys(("agent", "agents", "worker", "workers", "node"), "agent"),
 }
 # Maps each supported Ansible variable to its key in Orchestra's own inventory format. The older prefix
-# "ansible_ssh_" is read as "ansible_". The keys "master" and "agent" hold the command-line flags of the
-# host's control plane process and of its node agent.
+# "ansible_ssh_" is read as "ansible_". The values for "ssh-options" are concatenated. The variables
+# orchestra_master and orchestra_agent hold flags for the commands `orchestra master` and `orchestra agent`.
 _KEYS = {
     "ansible_host": "target",
     "ansible_user": "user",
@@ -85,20 +84,18 @@ class AnsibleInventory:
     def read_yaml(self, root: TreeNode) -> Inventory:
         """Reads an inventory in the YAML format, given its parsed document."""
         for name, node in root.members.items():
-            self._read_group(name, node, "all")
+            self._read_group(name, node, parent="all")
         return self._inventory()
 
     def _read_group(self, name: str, node: TreeNode, parent: str) -> None:
         self._add_group(name, parent, node.line)
-        for part, entries in mapping_entries(
-            node, f'the group "{name}"', ("hosts", "children", "vars")
-        ).items():
-            for key, value in mapping_entries(entries, part).items():
+        parts = mapping_entries(node, what=f'the group "{name}"', known=("hosts", "children", "vars"))
+        for part, entries in parts.items():
+            for key, value in mapping_entries(entries, what=part).items():
                 if part == "hosts":
-                    # `line_at` returns the line number of the key.
-                    self._add_hosts(
-                        key, name, mapping_entries(value, f'the host "{key}"'), entries.line_at((key,))
-                    )
+                    variables = mapping_entries(value, what=f'the host "{key}"')
+                    line_of_key = entries.line_at(path=(key,))
+                    self._add_hosts(key, name, variables, line_of_key)
                 elif part == "children":
                     self._read_group(key, value, name)
                 else:
@@ -109,14 +106,14 @@ class AnsibleInventory:
         group = "ungrouped"
         part = "hosts"
         defined = {"all", "ungrouped"}
-        self._add_group(group, "all", 0)
+        self._add_group(group, parent="all", line=0)
         for number, line in enumerate(map(str.strip, text.split("\n")), 1):
             if section := _SECTION.fullmatch(line):
                 group = section[1]
                 part = section[2] or "hosts"
                 if part not in ("hosts", "children", "vars"):
                     raise InventoryError(number, f'unknown section ":{part}": write ":children" or ":vars"')
-                self._add_group(group, "all", number)
+                self._add_group(group, parent="all", line=number)
                 if part != "vars":
                     defined.add(group)
             elif line and line[0] not in "#;":
@@ -178,10 +175,11 @@ class AnsibleInventory:
         left_out = defaultdict(list)
         for host, variables, member in found:
             if host.roles or "orchestra_roles" in variables or not has_roles:
-                # `add_host` derives a key that identifies the machine, and refuses a duplicate.
+                # `add_host` chooses the key in `hosts`, and raises an error if a machine is listed twice.
                 add_host(hosts, _with_variables(host, variables), member.line)
             else:
                 left_out[", ".join(sorted(member.parents))].append(host.target)
+        # An Ansible inventory does not give the fleet a name.
         return Inventory(name="", hosts=tuple(hosts.values()), left_out=left_out)
 
     def _depths(self) -> dict[str, int]:
@@ -217,7 +215,8 @@ class AnsibleInventory:
             with locate_errors(path):
                 text = read_text(path)
                 if not text.startswith("$ANSIBLE_VAULT"):
-                    variables |= _supported(path, mapping_entries(read_tree(text), "a file of variables"))
+                    entries = mapping_entries(read_tree(text), what="a file of variables")
+                    variables |= _supported(path, entries)
         return variables
 
 
@@ -247,8 +246,9 @@ def _with_variables(host: InventoryHost, variables: _Variables) -> InventoryHost
             if re.search(r"\{[{%]|\$ANSIBLE_VAULT", str(node.value)):
                 raise InventoryError(node.line, "only Ansible reads templates and vaults: write the value")
             if name == "ansible_private_key_file":
-                # Turn the path into an ssh option. Clear `text`, the scalar's original spelling in the file,
-                # because `with_setting` would prefer it to `value`.
-                node = replace(node, value=shlex.join(["-i", text_of(node, name)]), text="")
+                # Replace the path by the ssh option `-i PATH`.
+                key_file = text_of(node, what=name)
+                node = TreeNode(node.line, shlex.join(["-i", key_file]))
+            # This returns a copy of the host with the node's value applied to this key.
             host = with_setting(host, _KEYS[name], node)
     return host

@@ -1,11 +1,11 @@
-"""Validates writes to a pod's status, most of which come from its node's agent. The Pod strategy calls it.
+"""Validates writes to a pod's status, for `PodStrategy`, which has the API server's rules for pods.
 
-An agent is Orchestra's kubelet, and AGENT_CONDITIONS are the pod conditions that it sets. This code runs very
-often, so it iterates over slices (`[:]`), which is faster than over protobuf's repeated fields.
+Most come from the node agent (Orchestra's kubelet), and AGENT_CONDITIONS are the pod conditions that it sets.
+This code runs very often, so it copies protobuf's repeated fields to lists (`[:]`), which iterate faster.
 
 `errors.check` records the message that its function, such as `ip_problem`, returns for an invalid text.
-A *lenient* error is for a value that Orchestra 0.4.0 accepted. It rejects a write through the REST API. A
-write through Orchestra's own gRPC API, or from inside the control plane, succeeds with a warning.
+`errors.lenient` is for rules that an earlier release of Orchestra did not enforce. Breaking one fails a write
+through the REST API, but is only a warning for Orchestra's own gRPC API and controllers.
 """
 
 from orchestra.objects import names
@@ -35,7 +35,7 @@ def validate_pod_status_update(errors: FieldErrors, new: core.Pod, old: core.Pod
     container_names = set[str]()
     for index, container in enumerate(status.containerStatuses[:]):
         path = f"status.containerStatuses[{index}]"
-        errors.unique(f"{path}.name", container.name, container_names)
+        errors.unique(f"{path}.name", container.name, seen=container_names)
         errors.at_least(f"{path}.restartCount", container.restartCount, 0)
         # `ports` is Orchestra's extension of ContainerStatus: the ports on which the container listens.
         for number, port in enumerate(container.ports[:]):

@@ -6,8 +6,8 @@ eviction as the CREATE of an Eviction. They do not see the write of the pod that
 `_retrier` reads the stored pod, passes it to a function `request` that returns the write, and repeats that
 after a conflict. `run_optimistically` first tries with this server's local, possibly stale, copy of the pod.
 `review_dispatcher` calls the webhooks and policies. Its `configurations.current` is a cache of those that are
-configured. The module `strict` has checks that Kubernetes makes, and `write_options.strict` asks for exactly
-Kubernetes' validation, as the REST API does.
+configured. `write_options.strict` asks for exactly Kubernetes' validation, as the REST API does, and the
+module `strict` has helpers for such checks.
 """
 
 from collections.abc import Callable, Mapping
@@ -29,8 +29,8 @@ from orchestra.store.objects.writes.operations import BindWrite, PhaseChangeWrit
 
 _BINDING: Final = ObjectType("v1", "Binding")
 _EVICTION: Final = ObjectType("policy/v1", "Eviction")
-# The legacy resource `bindings`, an alternative to `pods/binding`. No objects of this kind are stored, so it
-# has 0 in place of a number in the gRPC API's enum of kinds.
+# The legacy resource `bindings`, an alternative to `pods/binding`. The first argument of `Kind` is the kind's
+# number in Orchestra's gRPC API. A Binding is never stored and has no number, hence 0.
 _BINDINGS: Final = Resource(Kind(0, "Binding", "bindings"))
 
 
@@ -62,7 +62,7 @@ class PodWriter(ApplyingWriter):
             new.status.CopyFrom(status)
             # A PhaseChangeWrite is an UpdateWrite that skips comparing the pods, which are known to differ.
             request_type = PhaseChangeWrite if status.phase != old.status.phase else UpdateWrite
-            return request_type(POD, new, old, "status")
+            return request_type(POD, new, old, subresource="status")
 
         await self._retrier.run_optimistically(POD, namespace, name, request)
 
@@ -80,7 +80,7 @@ class PodWriter(ApplyingWriter):
         `cause` has the reason for the pod's condition DisruptionTarget. The default is the Eviction API's.
         Raises: the errors of `delete`, and TooManyRequests if a budget forbids the eviction.
         """
-        # The scheduler's preemption sets `is_delete`, so that webhooks see a DELETE and not an Eviction.
+        # `is_delete` means that webhooks are to see a DELETE of the pod, as for the scheduler's preemption.
         if not cause.is_delete:
             # Webhooks run before the budgets are checked, because some operators use an eviction webhook as
             # the signal to move the pod themselves.
@@ -141,8 +141,8 @@ class PodWriter(ApplyingWriter):
             )
             resource = POD if is_subresource else _BINDINGS
             subresource = "binding" if is_subresource else ""
-            # `trusts_cache` skips rereading the webhook configurations if no cached one matches. That is
-            # safe: if they have changed, the transaction that writes the pod fails, and is retried.
+            # With `trusts_cache`, the webhook configurations are not reread if no cached one matches. A new
+            # webhook cannot be missed: the write of the pod fails if the cache was stale, and is retried.
             binding: core.Binding = await self.review_dispatcher.review_subresource(
                 resource,
                 subresource,
@@ -169,14 +169,22 @@ class PodWriter(ApplyingWriter):
             lifecycle.check_same_object(POD, old.metadata, uid, resource_version)
             bound = lifecycle.prepare_binding(old, node, now_ns=self.clock.wall_ns())
             if added:
-                # This leaves out the annotations that a write of a subresource may not set.
+                # This skips privileged annotations, such as orchestra.dev/*, which a binding must not set.
                 strict.annotate(bound.metadata, added)
             # `is_reviewed` keeps the webhooks and policies from being called for the write of the pod.
-            return BindWrite(POD, bound, old, "binding", dry_run, write_options, is_reviewed=True)
+            return BindWrite(
+                POD,
+                bound,
+                old,
+                subresource="binding",
+                dry_run=dry_run,
+                write_options=write_options,
+                is_reviewed=True,
+            )
 
-        # The scheduler's bindings, which have no field manager, may start from a possibly stale local read of
-        # the pod, but only if no webhooks or policies are configured. Otherwise those could be called for a
-        # pod that has changed or is gone.
+        # `manager`, the field manager, is set for every API request, and empty for the built-in scheduler.
+        # The scheduler may start from a stale copy of the pod, unless webhooks or policies are configured:
+        # those must not be called for a pod that has changed or is gone.
         is_optimistic = (
             not dry_run
             and not write_options.manager

@@ -1,16 +1,17 @@
 """Makes a backup from the data directory of a stopped Raft member, for when a majority of members is lost.
 
-This is `orchestra snapshot save --data-dir`. It restores the "machine", the key-value state machine, from the
-newest usable snapshot, and applies all later entries of the log. That includes the entries that are not known
-to be committed: a majority may have had them, so their writes may have been acknowledged. The backup may
-therefore contain writes that were never acknowledged. The directory is not changed.
+This is `orchestra snapshot save --data-dir`. Each master (control plane server) is one member. This module
+restores the key-value state machine (`machine`) from the newest usable snapshot, and applies all later log
+entries. That includes entries that this member does not know to be committed, because the leader may have
+committed them and answered the client. The backup may therefore contain writes that were never acknowledged.
+The directory is not changed.
 
 If several members survive, the operator should choose the one that would win an election: by the highest term
 of the last entry, then the highest index. It has every committed entry that any of them has (Raft paper
 §5.4).
 
-A "mark" names the last log entry that a snapshot or backup includes, and the members of the Raft group as of
-that entry. The "annex" is the part of a backup file that has container images and the data of persistent
+A `SnapshotMark` is Raft's snapshot metadata: the index and term of the last included entry, and the members
+at that entry. The "annex" is the part of a backup file that has container images and the data of persistent
 volumes. All functions block.
 """
 
@@ -32,8 +33,8 @@ from orchestra.store.replication.backups.backup import BackupInfo, backup_parts,
 from orchestra.store.replication.raft_loop.applier import decode_command
 from orchestra.store.replication.storage.datadir import CREATING, RESTORING, SNAPSHOTS, WAL, DataDirectory
 
-# Takes the restored machine, and yields the items for the annex. Each has a name, data, and the reason why
-# the data could not be read, or "".
+# Takes the restored machine, and yields the contents of the annex as (name, data, error message). The message
+# is "" unless the data could not be read.
 AnnexItems = Callable[[KvStateMachine], Iterable[tuple[str, bytes, str]]]
 
 
@@ -51,12 +52,12 @@ class OfflineBackup:
 def save_offline(
     data_dir: Path, file: Path, disk: Disk | None = None, items: AnnexItems | None = None
 ) -> OfflineBackup:
-    """Writes a backup of `data_dir` to `file`, on `disk` or else the real file system.
+    """Writes a backup of `data_dir` to `file`. `disk`, if given, replaces the real file system for `file`.
 
     Raises: StorageError if the directory is in use, damaged, of another format or not a member's, or if the
     file cannot be written.
     """
-    # Opening a data directory may write to it. The overlay keeps those writes in memory.
+    # Opening a data directory may write to it. An OverlayDisk reads real files, but keeps writes in memory.
     overlay = OverlayDisk()
     identity = _read_identity(overlay, data_dir)
     if file.resolve().is_relative_to(data_dir.resolve()):

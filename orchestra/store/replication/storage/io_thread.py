@@ -1,6 +1,6 @@
-"""Threads on which a member of the store's Raft group does its blocking disk operations.
+"""Threads for the blocking disk operations of a Raft member in Orchestra's etcd-like store.
 
-A member has one for its log and one for its snapshots; see `member_files.py`.
+Each member has one thread for its log and one for its snapshots; see `member_files.py`.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ class IoThread(Protocol):
     """Runs blocking operations in order, one at a time. Tests substitute fakes that start no thread."""
 
     async def run(self, operation: Callable[[], T]) -> T:
-        """Runs an operation and returns its result. It completes even if the caller is cancelled."""
+        """Runs an operation and returns its result. Cancelling the caller does not cancel the operation."""
         ...
 
     def close(self) -> None:

@@ -1,15 +1,16 @@
 """Sends series of ICMP probes to other nodes and counts the replies, and replies to other nodes' probes.
 
-`checks.py` decides when to probe which path. A path leads from this node to one pod CIDR of another node. The
-"gateway" is the address that the other node itself has in that CIDR, and `path.address` is that node's
-InternalIP. `path.mtu` is the MTU of the device through which the packets leave. The kinds of probes are:
+`checks.py` decides when to probe which path. A path leads from this node to one pod CIDR of another node, by
+a direct route or through a VXLAN tunnel. The "gateway" is the IP address in that CIDR that belongs to the
+other node instead of a pod, and `path.address` is that node's InternalIP. `path.mtu` is the MTU of the device
+through which the packets leave. The kinds of probes are:
 
 - AGENT_PING goes to the gateway along this node's routes, as pods' packets do.
 - TUNNEL_PING goes to the gateway through the VXLAN tunnel, regardless of the routes.
 - NODE_ADDRESS_PING goes to the InternalIP, outside the pod network.
 - USE_TUNNEL asks the other node to route through the tunnel.
-- AGENT_REPLY is the reply of the other node's agent (its daemon, like the kubelet) to a ping. That node's
-  kernel may reply to the same ping too, with an exact echo.
+- AGENT_REPLY is the reply of the other node's agent (its daemon, like the kubelet) to a ping. A ping is an
+  ICMP echo request, so that node's kernel may reply too. The kernel's reply has the same kind as the ping.
 """
 
 import asyncio
@@ -76,6 +77,7 @@ class PathProber:
     def __init__(self, first_token: int, on_tunnel_request: Callable[[PeerPath], None]) -> None:
         # None until the sockets are open. While it is None, probes are not sent and count as lost.
         self.transport: ProbeTransport | None = None
+        # Probes are numbered consecutively, from a random start.
         self._last_token = first_token
         self._on_tunnel_request = on_tunnel_request
         # The probes whose replies are still accepted, by token.
@@ -133,7 +135,8 @@ class PathProber:
         self, probes: Sequence[SentProbe], timeout_seconds: float = _REPLY_TIMEOUT_SECONDS
     ) -> None:
         """Waits until all probes are answered or the time is up, and then forgets them."""
-        # With a single sleep, a stall of this agent could use up the time before the replies were read.
+        # If this process is stalled, a single sleep could expire while replies are still unread in the
+        # socket. A stall uses up only one of several short sleeps.
         for _ in range(_WAIT_STEPS):
             if not all(each.is_answered for each in probes):
                 await asyncio.sleep(timeout_seconds / _WAIT_STEPS)
@@ -151,8 +154,8 @@ class PathProber:
     async def sample(self, path: PeerPath, mtu: int) -> PathSample:
         """Probes a path for about two seconds.
 
-        Each round sends a small probe along the routes. Once any of these has got a reply, every second round
-        adds a probe of `mtu` bytes. Until then, it adds probes through the tunnel and to the node's address.
+        Each round sends a small AGENT_PING. Every second round sends more: if a small one has been answered,
+        an AGENT_PING of `mtu` bytes, and otherwise a TUNNEL_PING and a NODE_ADDRESS_PING.
         """
         received_before = self._probes_received[path.node]
         routed: list[SentProbe] = []

@@ -4,9 +4,9 @@ Each source is cloned with open_tree(2), including the mounts below it. The resu
 attached in any mount namespace.
 
 The spawner, the parent process of all containers, runs in a copy of the node's mount namespace. If the node's
-mounts are MS_PRIVATE, new mounts do not propagate between the two namespaces. So hostPath volumes are opened
-in the mount namespace of the agent (the node's kubelet). A pod's own volumes, such as emptyDirs, are in the
-spawner's namespace, and are made MS_SHARED if a container asks for mountPropagation.
+mounts are MS_PRIVATE, the spawner does not see what is mounted on the node later. So hostPath volumes are
+opened in the mount namespace of the node agent (Orchestra's kubelet). A pod's own volumes, such as emptyDirs,
+are in the spawner's namespace, and are made MS_SHARED if a container asks for mountPropagation.
 
 Source: mount_namespaces(7), "Shared subtrees".
 """
@@ -57,9 +57,10 @@ class MountSpec:
         self.volume = volume
         # mountPropagation: HostToContainer.
         self.follows_host = follows_host
-        # `node` for a hostPath, `remote` for a file system that is mounted for the pod, `disk` and `memory`
-        # for an emptyDir, `files` and `secrets` for volumes whose files the agent writes, `token` for the
-        # automatically mounted service account token, `of image` for an image volume, or "" for any other.
+        # "node": a hostPath. "remote": an NFS export or a block device that is mounted for the pod.
+        # "disk", "memory": an emptyDir. "files", "secrets": a volume whose files the agent writes, such as a
+        # ConfigMap or a Secret. "token": the automatically mounted service account token.
+        # "of image": an image volume. "": any other.
         self.kind = kind
         # mountPropagation: Bidirectional.
         self.is_bidirectional = is_bidirectional
@@ -88,8 +89,9 @@ def requested(config: ProcessConfig) -> list[MountSpec]:
         elif mount.is_bidirectional and mount.kind in _SHARED_IN_POD:
             # The spawner's directory in /proc, which `share_volumes` has recorded.
             mount.source_proc = config["spawner_proc"]
-        # `no_devices_in_volumes` is set if no cgroup restricts the container's devices. nodev then blocks
-        # device files that a pod may have created. Volumes in /dev and single-file volumes are exempt.
+        # `no_devices_in_volumes` is set if no cgroup restricts which devices the container may open. A pod
+        # could then reach the node's disks by creating a device file in a volume, which MS_NODEV prevents.
+        # `gives_devices` exempts the volumes that are meant to provide devices, such as /dev/dri.
         if config["no_devices_in_volumes"] and not device_rules.gives_devices(mount.source, mount.volume):
             mount.flags |= syscalls.MS_NODEV
         mounts.append(mount)
@@ -119,9 +121,9 @@ def _mount_namespace_of(process: str) -> Iterator[None]:
     _enter(*fds[:2])
     try:
         if any(each.root.startswith("mnt:[") for each in mountinfo.read()):
-            # snapd keeps mount namespaces alive by bind-mounting them on files. The kernel would refuse to
-            # attach such a mount in the container. `unshare` switches to a copy of the current namespace,
-            # from which the kernel omits those mounts.
+            # A mount with such a root is a bind mount of /proc/PID/ns/mnt, as snapd makes them. The kernel
+            # would refuse to attach a cloned tree that contains one. `unshare` switches to a copy of the
+            # current mount namespace, and the kernel leaves those mounts out of the copy.
             syscalls.unshare(syscalls.CLONE_NEWNS)
         yield
     finally:
@@ -178,13 +180,13 @@ def share_volumes(config: ProcessConfig, shared: list[str]) -> None:
 
 
 def unshare_volumes(shared: list[str]) -> None:
-    """Undoes share_volumes(), and detaches what containers have mounted in these volumes and on them."""
+    """Undoes share_volumes(), and detaches all mounts at or below the paths of these volumes."""
     while shared:
         path = shared.pop()
         # The loop ends when the path is no mount point any more.
         with contextlib.suppress(OSError):
             while True:
-                # Without this, the node's own mounts would be unmounted too, if a container has bound them
-                # here.
+                # A container may have bind-mounted one of the node's shared mounts here. MS_PRIVATE keeps the
+                # unmount from propagating to the node.
                 syscalls.mount("", path, "", syscalls.MS_PRIVATE | syscalls.MS_REC)
                 syscalls.unmount(path)
