@@ -49,8 +49,7 @@ BACKOFF_MS_MAX = 400
 CLOSE_SECONDS = 2.0
 # With several masters, a call that takes this long triggers a liveness probe of its master.
 PROBE_AFTER_SECONDS = 0.4
-# If the probe gets no answer in this time, new calls go to another master. That is long before an unanswered
-# gRPC keepalive ping closes the connection and fails the calls in flight.
+# If the probe gets no answer in this time, new calls go to another master. Calls in flight continue.
 PROBE_TIMEOUT_SECONDS = 0.8
 
 
@@ -65,11 +64,12 @@ class Endpoint:
         self.channel = open_channel(
             address, keepalive=FAILOVER_KEEPALIVE if several else None, tls=credentials.tls(address)
         )
-        # Returns the gRPC metadata for each call. None if the client has no credentials (a NamedTuple).
-        self.metadata: Callable[[], Metadata] | None = credentials.metadata if any(credentials) else None
+        has_credentials = any(credentials)
+        # A function that returns the gRPC metadata (headers) to send with each call, if there is any.
+        self.metadata: Callable[[], Metadata] | None = credentials.metadata if has_credentials else None
         if several:
-            # HAS_OTHER_MASTERS asks a master that cannot serve a call now to fail it at once, instead of
-            # waiting, so that the client can try another master.
+            # A master that cannot serve a call yet normally lets it wait. With the header HAS_OTHER_MASTERS,
+            # it returns an error at once, so that the client can try another master.
             self.metadata = lambda: (*credentials.metadata(), HAS_OTHER_MASTERS)
         # The status code of the liveness probe that is in flight, if any.
         self._probe: asyncio.Future[Code] | None = None
@@ -105,7 +105,7 @@ class Endpoint:
         await self.channel.close()
 
     def probe_liveness(self, silent: "Callable[[Endpoint], None]") -> None:
-        """Sends a cheap call to the master, and calls `silent` with this endpoint if that call times out."""
+        """Sends a cheap call to the master. If it times out, calls the callback `silent(self)`."""
         if self._probe is None:
             call: Any = self.cluster.Version(api.VersionRequest(), timeout=PROBE_TIMEOUT_SECONDS)
             self._probe = asyncio.ensure_future(call.code())
@@ -126,7 +126,7 @@ class Endpoint:
         self._call_if_idle()
 
     def retire(self, idle: "Callable[[Endpoint], None]") -> None:
-        """Notes that no more calls will begin, and calls `idle` when the last call has ended."""
+        """Notes that no more calls will begin. Calls the callback `idle(self)` when the last has ended."""
         self._on_idle = idle
         self._call_if_idle()
 
@@ -140,7 +140,7 @@ class Endpoint:
             self._on_idle = None
             on_idle(self)
 
-    # Aliases for programs that use the names of earlier releases.
+    # Deprecated names of these methods, kept for programs that were written for earlier releases.
     doubt = probe_liveness
     began = call_began
     ended = call_ended
@@ -149,14 +149,14 @@ class Endpoint:
 class Connection:
     """Sends calls to one of the masters in `target`, a comma-separated list of addresses.
 
-    It dials all addresses in parallel and uses the first master that answers, until that master fails.
+    It dials the addresses concurrently and uses the first master that answers, until that master fails.
     A call is retried at the next address if it never left this process, or if the master reports that it had
     no effect (`ApiError.not_done`). A read is also retried if the connection broke. A write that a
     master may have executed is never sent twice.
 
     Once all addresses were tried, retries back off with jitter. They end at the call's deadline or after
-    `retry_seconds`. If there are several masters and one has answered with an error, they may be electing a
-    leader, so `retry_seconds` is raised to at least ELECTION_SECONDS.
+    `retry_seconds`. A master that is reachable but cannot serve the call may be waiting for a leader
+    election. In that case, and with more than one address, retries go on for at least ELECTION_SECONDS.
     """
 
     def __init__(
@@ -242,7 +242,8 @@ class Connection:
             return await Endpoint.connect(address, self._credentials)
         except ConnectionRefusedError as error:
             # `advice` explains a TLS failure and how to fix it. It returns "" for any other cause.
-            if advice := causes.advice(str(error).partition(f"{address}: ")[2]):
+            cause = str(error).partition(f"{address}: ")[2]
+            if advice := causes.advice(cause):
                 self._connect_problem = f"cannot connect to the master at {address}: {advice}"
             raise
 
@@ -251,11 +252,12 @@ class Connection:
         self._connect_problem = ""
         addresses = [*self._addresses[self._address_index :], *self._addresses[: self._address_index]]
         try:
-            # A refused connection only rules out its address. One that succeeds too late is closed.
+            # This raises ConnectionRefusedError only if all addresses refuse. If several masters accept,
+            # `discard` closes all connections but the first.
             index, chosen = await first_to_succeed(
                 [partial(self._connect, address) for address in addresses],
-                (ConnectionRefusedError,),
-                Endpoint.close,
+                failures=(ConnectionRefusedError,),
+                discard=Endpoint.close,
             )
             self._endpoint = chosen
             self._address_index = self._addresses.index(addresses[index])
@@ -287,7 +289,8 @@ class Connection:
     def attempts(self, seconds: float | None = None, limited: bool = True) -> "Attempts":
         """Returns the retry state for a new call, whose deadline is in `seconds`.
 
-        limited: whether `retry_seconds` applies. Established watches pass False, to retry indefinitely.
+        limited: whether retries stop after `retry_seconds`. A watch that has connected before passes False,
+            so that it reconnects indefinitely.
         """
         return Attempts(len(self._addresses), seconds, self._retry_seconds if limited else None)
 
@@ -401,7 +404,7 @@ class Attempts:
         self._deadline = self._loop.time()
 
     async def wait_after_rate_limit(self, wait_ms: int) -> bool:
-        """Waits after a TooManyRequests error. Returns False at once if the deadline is too near."""
+        """Waits after a TooManyRequests error. Returns False at once unless twice the wait is left."""
         self._backoff = self._backoff or Backoff(BACKOFF_MS_MIN, BACKOFF_MS_MAX)
         wait = (wait_ms + self._backoff.next_ms()) / 1000
         if self._deadline is not None and self._loop.time() + 2 * wait >= self._deadline:

@@ -5,9 +5,10 @@ wording.
 
 A tree is a parsed JSON or YAML document. A field warning is the message about one unknown or duplicate field;
 depending on the request's `fieldValidation`, the caller rejects the request, warns or ignores it.
-`values_max` limits the number of JSON values in a body, which bounds the CPU time of a write. Its default is
-from `Strategy`, the base class of the per-kind rules for writes. A `BodyType` has the apiVersion and kind
-that the URL path calls for, and their protobuf class (`message`).
+
+`values_max` limits the number of values in a body (each scalar, list and map is one), which bounds the CPU
+time of a write. `Strategy.values_max` is the default limit. A `BodyType` has the apiVersion and kind that the
+URL path calls for, and their protobuf class (`message`).
 """
 
 from typing import TYPE_CHECKING, Any, Final
@@ -131,8 +132,8 @@ def decode_object(
             media_type, (JSON, YAML, PROTOBUF) if custom_version is None else (JSON, YAML)
         )
     if media_type != PROTOBUF and type_.kind == "CustomResourceDefinition" and custom_version is None:
-        # A CRD can be within the limit as JSON and still be huge in memory, because every nested schema is a
-        # protobuf message with dozens of fields. `count_values` gives such messages extra weight.
+        # A small CRD can be huge in memory, because every nested schema is a protobuf message with dozens of
+        # fields. So check the limit again with `count_values`, which also counts unset fields in part.
         _check_value_count(type_, obj.SerializeToString(), values_max)
     # To Kubernetes, a field such as `workingDir: ""` is the same as no field.
     clear_zeros(obj)
@@ -140,7 +141,7 @@ def decode_object(
 
 
 def _check_value_count(type_: BodyType, encoded: bytes, values_max: int) -> None:
-    # `count_values` never returns more than twice the number of bytes, so it can be skipped for a short body.
+    # Skip the counting if the body is too short to exceed the limit: the count is at most twice its bytes.
     may_be_over = 2 * len(encoded) > values_max
     if may_be_over and count_values(type_.message.DESCRIPTOR, encoded, values_max) > values_max:
         raise too_many_values(_BODY, values_max)
@@ -156,16 +157,19 @@ def _check_custom_schema(
     """
     # `content` has the object's own fields, such as spec and status, in encoded form.
     original_content = obj.content
-    # `adopt` sets the object's kind and version. `normalize` prunes and defaults it in place.
-    problems = version.normalize(version.adopt(obj))
+    # `adopt` sets the object's apiVersion and kind to those of `version`, in place.
+    obj = version.adopt(obj)
+    # `normalize` prunes and defaults `content`, and sets `schemaHash` to the hash of the schema that it used.
+    problems = version.normalize(obj)
     if problems:
-        # Undo the pruning, because this server's cached schema may be outdated. The store prunes the object
-        # when it is written. A `schemaHash` of 0 marks the content as not pruned by any schema.
+        # Undo `normalize`, because this server's cached schema may be outdated. The store prunes the object
+        # when it is written.
         obj.content = original_content
         obj.schemaHash = 0
     # UNKNOWN is the reason for an unknown field. `violation()` gives a problem's field path and message.
     if errors := [each for each in problems if each.reason != UNKNOWN]:
         raise cannot_be_handled(type_, "; ".join(str(each.violation()) for each in errors[:10]))
+    # The paths within metadata come last.
     paths = sorted((each.path for each in problems), key=lambda path: ("metadata" in path, render_path(path)))
     return paths[:_UNKNOWN_FIELDS_MAX]
 
@@ -203,7 +207,8 @@ def _from_tree(tree: Any, type_: BodyType) -> tuple[Any, list[TreePath]]:
     if not isinstance(tree, dict):
         raise cannot_be_handled(type_, "the body is not an object")
     _check_type(tree.pop("apiVersion", None), tree.pop("kind", None), type_)
-    # `with_explicit_reset` keeps `managedFields: []`, a request to clear them, from being lost in protobuf.
+    # `managedFields: []` asks to clear the managed fields, but protobuf cannot tell an empty list from a
+    # missing one. So `with_explicit_reset` replaces it by `[{}]`, which means the same.
     # With `null_items`, a null in a list is the zero value, as in Go.
     decoded = decode(type_.message, with_explicit_reset(tree), null_items=True)
     unknown = [each for each in decoded.problems if each.reason == UNKNOWN]

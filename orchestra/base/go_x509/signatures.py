@@ -3,9 +3,9 @@
 Kubernetes is written in Go, and Orchestra has to accept the same certificates, so the error messages are Go's
 too. The library `cryptography` does the computation.
 
-A `DerReader` reads ASN.1 elements from bytes, and is true while it has unread ones. Its `enter` returns a
-reader for the contents of the next element, and `is_at` tests that element's tag. `malformed` returns an
-error that names the part being read, which is the constructor's second argument.
+A `DerReader` reads ASN.1 elements from bytes, and is true while it has unread ones. `enter(tag)` consumes the
+next element, by default a SEQUENCE, and returns a reader for its contents. `is_at(tag)` tests the next
+element's tag. `malformed()` returns the error "x509: malformed WHAT", with the reader's `what`.
 """
 
 from typing import Final, NamedTuple
@@ -73,18 +73,18 @@ def parse_public_key(fields: DerReader) -> PublicKey | None:
     Raises: Malformed.
     """
     algorithm = parse_algorithm(fields.enter())
-    # The key is a BIT STRING. This returns its bits as bytes, right-aligned if they do not fill whole bytes.
+    # The key is a BIT STRING. As with Go's BitString.RightAlign, any padding becomes leading zeros.
     key = fields.read_aligned_bits()
     try:
         if algorithm.oid == _RSA:
-            numbers = DerReader(key, "RSA public key").enter()
+            numbers = DerReader(key, what="RSA public key").enter()
             modulus = numbers.read_integer()
             exponent = numbers.read_int64()
             if algorithm.parameters != der.NULL_ELEMENT or modulus <= 0 or exponent <= 0:
                 raise numbers.malformed()
             return rsa.RSAPublicNumbers(exponent, modulus)
         if algorithm.oid == _ECDSA:
-            curve = _CURVES.get(DerReader(algorithm.parameters, "ECDSA parameters").read_oid())
+            curve = _CURVES.get(DerReader(algorithm.parameters, what="ECDSA parameters").read_oid())
             if curve is None:
                 raise Malformed("x509: unsupported elliptic curve")
             # Go accepts only uncompressed points.
@@ -141,11 +141,11 @@ def _pss_hash(parameters: bytes) -> hashes.HashAlgorithm | None:
 
     Go requires that MGF1 uses the same hash, and that the salt is as long as the digest. Raises: Malformed.
     """
-    # CONSTRUCTED + n is ASN.1's context-specific tag [n].
-    fields = DerReader(parameters, "RSA-PSS parameters").enter()
+    # RFC 4055 tags the four fields [0] to [3]. CONSTRUCTED is 0xA0, the tag byte of [0]; [1] is 0xA1, etc.
+    fields = DerReader(parameters, what="RSA-PSS parameters").enter()
     message_hash = parse_algorithm(fields.enter(CONSTRUCTED).enter())
     mask = parse_algorithm(fields.enter(CONSTRUCTED + 1).enter())
-    mask_hash = parse_algorithm(DerReader(mask.parameters, "RSA-PSS parameters").enter())
+    mask_hash = parse_algorithm(DerReader(mask.parameters, what="RSA-PSS parameters").enter())
     salt_length = fields.enter(CONSTRUCTED + 2).read_int64()
     trailer = fields.enter(CONSTRUCTED + 3).read_int64() if fields.is_at(CONSTRUCTED + 3) else 1
     digest = _PSS_HASHES.get(message_hash.oid)

@@ -1,8 +1,8 @@
 """Implements `orchestra taint`, which sets and removes the taints of nodes, like `kubectl taint`.
 
-`ChangePrinter` prints the result for each node, and knows the --dry-run mode: `is_client_dry_run` or
-`is_server_dry_run`. A `Session` is one run of a command: its arguments, its flags (`options`) and its API
-client.
+`ChangePrinter` prints the result for each node. Its `is_client_dry_run` and `is_server_dry_run` are true for
+--dry-run=client and --dry-run=server. A `Session` is one run of a command: its arguments, its flags
+(`options`) and its API client.
 """
 
 from collections.abc import Sequence
@@ -74,7 +74,8 @@ async def _taint(session: Session) -> int:
     options = session.options
     changes = ChangePrinter(session)
     words = session.arguments
-    # The edits begin at the first argument that cannot be a node's name. The index is 0 if there is none.
+    # The arguments look like `node NAME... EDIT...`, and only an edit has ":", "=" or a final "-".
+    # `first_edit` is 0, which is a usage error, if there is no edit or if nothing comes before it.
     first_edit = next(
         (index for index, word in enumerate(words) if ":" in word or "=" in word or word.endswith("-")), 0
     )
@@ -105,13 +106,13 @@ async def _taint(session: Session) -> int:
                 "spec": {"taints": [to_json(taint) for taint in taints]},
             }
             updated = await session.client.patch(
-                NODE, "", name, patch, "merge", dry_run=changes.is_server_dry_run
+                NODE, namespace="", name=name, patch=patch, type="merge", dry_run=changes.is_server_dry_run
             )
         changes.report(updated, "untainted" if all(edit.remove for edit in edits) else "tainted")
     # With -o, the nodes are printed only now, together.
     changes.finish()
     if error_lines:
-        # `Reported` makes the command fail, and print these lines without further formatting.
+        # This makes the command fail, and print the lines to standard error.
         raise Reported(error_lines)
     return 0
 

@@ -11,15 +11,16 @@ The "subject" is what the user asks about: a URL, an object, or a manifest. Its 
 
 A placement is a `SchedulingResult`, with these attributes:
 
-- `asked`: the pod or workload that the user has asked about.
+- `asked`: the API object of the pod or workload.
 - `fits`: whether its pods get nodes, or None if that is unknown.
-- `hidden`: the kinds that the simulation needs, but that the user may not list.
+- `hidden`: the kinds that the user is forbidden to list. If there are any, the simulation is incomplete.
 
 A `ClusterReader` caches the cluster's objects for the simulation, and collects notes on what the user may not
 read. Its `stored` lists the objects of a kind, and its `may_list` is false once such a list was forbidden.
 
-The output may suggest commands to run next. Those get the user's --context and --server flags
-(`session.cluster_flags`), and omit -n for the user's default namespace (`implicit_namespace`).
+The output may suggest commands to run next. They must reach the same cluster and namespace, so the printing
+functions get `session.cluster_flags` (the user's --context and --server flags) and `implicit_namespace` (the
+namespace for which a suggested command needs no -n).
 """
 
 import re
@@ -57,7 +58,8 @@ from orchestra.objects.kinds import NODE, POD, ApiObject, kind_named, kind_of
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.pb.insight_v1_pb2 import BAD
 
-# The exit code if a pod gets no node, or another subject is unhealthy. 1 and 2 mean that there is no answer.
+# The exit code if a pod gets no node, or another subject is unhealthy. The exit code 1 is for an error or an
+# unknown result, and 2 is for a usage error.
 _EXIT_UNHEALTHY: Final = 3
 _SUBJECTS_MAX: Final = 100
 # Matches the start of a host name, an address or a URL. The names of some pods and resource types match too.
@@ -88,7 +90,8 @@ async def _resolve_arguments(session: Session) -> list[ApiObject] | str:
             await select_with_custom_kinds(session, [words[0].partition("/")[0]])
         except UsageError:
             return words[0]
-    # With `need_names=False`, a resource type alone stands for all its objects.
+    # With `need_names=False`, a resource type alone stands for all its objects. `custom=True`, here and
+    # below, includes the objects of CustomResourceDefinitions.
     found = await find(session, arguments=words, need_names=False, custom=True)
     found.raise_failures()
     if not found.objects:
@@ -118,8 +121,8 @@ def _load_manifests(session: Session) -> dict[str, list[ApiObject]]:
 async def _as_applied(session: Session, cluster: ClusterReader, obj: ApiObject) -> ApiObject:
     """Returns a manifest's object as `apply` would store it, with its defaults.
 
-    The exception is a pod that `apply` would create or change. It is returned as the manifest has it, so that
-    the simulation treats it as a new pod.
+    A pod is returned in that form only if it exists and `apply` would leave it unchanged. For any other pod,
+    `obj` itself is returned, so that the simulation schedules it as a new pod.
     """
     metadata = obj.metadata
     is_pod = kind_of(obj) is POD
@@ -129,9 +132,8 @@ async def _as_applied(session: Session, cluster: ClusterReader, obj: ApiObject) 
     try:
         applied, outcome = await session.client.apply(obj, dry_run=True)
     except (Forbidden, NotFound, Invalid) as error:
-        # Without a dry run (the user lacks the right, the namespace is missing, or a pod's immutable fields
-        # differ), the defaults are filled in locally.
-        # `is_denied` means a missing permission, as opposed to a rejection by admission.
+        # The server has refused the dry run. Fill in the defaults locally if the user lacks the permission
+        # (`is_denied`), if the namespace is missing, or for a pod, whose immutable fields may have changed.
         if not (is_pod or is_denied(error) or isinstance(error, NotFound)):
             raise
         applied = validate_locally(obj)
@@ -172,10 +174,10 @@ async def _simulate_scheduling(
     results = await explain_scheduling(cluster, objects, files, may_write=True)
     for index, result in enumerate(results):
         if result.hidden and result.fits is False:
-            # The simulation is incomplete, so also show the real scheduler's view: it records an Event that
-            # names the node on which a pending pod comes closest to fitting. `answer.pod` is the pod that the
-            # user has named, or else the workload's first pod that gets no node.
-            results[index] = replace(result, event=await nearest_node_message(session, result.answer.pod))
+            # The simulation is incomplete, so add what the real scheduler says about the pod that gets no
+            # node. Orchestra's scheduler records an Event that names the node that comes closest to fitting.
+            pending_pod = result.answer.pod
+            results[index] = replace(result, event=await nearest_node_message(session, pending_pod))
     known = {node.metadata.name for node in await cluster.stored(NODE)}
     unknown = sorted(set(session.options.node) - known)
     if cluster.may_list(NODE) and unknown:
@@ -210,7 +212,8 @@ class _SubjectAnswer(NamedTuple):
             return placement
         if self.placement.fits and not session.options.node:
             return f"{summary_sentence(self.placement)}\n\n{chain}"
-        # Whether the diagnosis shows a cause besides scheduling: a container, or a PersistentVolumeClaim.
+        # Besides scheduling, the diagnosis may blame a container or an unhealthy PersistentVolumeClaim. The
+        # placement does not explain those, so then both parts are shown.
         has_other_cause = any(
             step.container or (step.ref.kind == "PersistentVolumeClaim" and step.state == BAD)
             for step in self.diagnosis.steps
@@ -264,7 +267,7 @@ async def _answer_all(session: Session) -> tuple[list[_SubjectAnswer], ClusterRe
             raise OrchestraError(error.message) from None
         return [_SubjectAnswer(("URL", "", named), await with_logs(session, explanation))], cluster
     workloads = list(filter(_makes_pods, named))
-    results = await _simulate_scheduling(session, cluster, workloads, {}) if workloads else []
+    results = await _simulate_scheduling(session, cluster, workloads, files={}) if workloads else []
     placements = {id(each.asked): each for each in results}
     diagnoses = await session.gather(_diagnose(session, obj, cluster) for obj in named)
     pairs = zip(named, diagnoses, strict=True)

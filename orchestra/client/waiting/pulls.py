@@ -1,7 +1,7 @@
 """Reports the progress and the failures of image pulls while a command waits for pods.
 
-`orchestra up`, `apply --wait` and `rollout status` use it. Nodes publish a pull's progress in the message of
-the container's waiting state.
+`orchestra up`, `apply --wait` and `rollout status` use it. Unlike a kubelet, an Orchestra node publishes a
+pull's progress in the message of the container's waiting state: `pulling image "web": 1.5 of 9.0 MB`.
 """
 
 import asyncio
@@ -38,9 +38,8 @@ class PullReporter:
         self._show = show
         self._failed = failed
         self._advanced = advanced
-        # The most megabytes seen so far, by node and image. A message looks like `pulling image "web": 1.5 of
-        # 9.0 MB`, and its part before the last ": " stands for the image. Only a new maximum counts as
-        # progress, so that a pull that keeps restarting does not.
+        # The most megabytes seen so far, by node and by the start of the message (`pulling image "web"`).
+        # Only a new maximum counts as progress, so that a pull that keeps restarting does not.
         self._megabytes_max: dict[tuple[str, str], float] = {}
         # The failure messages that have been reported.
         self._reported_failures: set[str] = set()
@@ -62,8 +61,8 @@ class PullReporter:
             except ApiError as error:
                 log.debug("cannot follow the pulls of pods", error=error)
                 if isinstance(error, Forbidden):
-                    # Retrying is useless. But the caller stops waiting for its pods when this method returns,
-                    # so sleep until cancelled.
+                    # Retrying is useless. But returning would end the command's wait too early, because
+                    # the caller races this method against that wait. So sleep until cancelled.
                     await asyncio.Event().wait()
             await asyncio.sleep(_RETRY_SECONDS)
 

@@ -18,13 +18,15 @@ FIELDS_MAX = 50_000
 DEPTH_MAX = 64
 # Protobuf's parser accepts no deeper message.
 _COUNTED_DEPTH_MAX = 100
-# A parsed message takes memory for each field of its type, set or not. So a message of a type with many
-# fields, such as a container or a schema, counts as one extra value for every 11 fields of the type.
+# A parsed message takes memory for each field that its type declares, set or not. So `count_values` adds the
+# number of declared fields divided by this: 2 for each message whose type declares 22 fields.
 _FIELDS_PER_VALUE = 11
 # The names of the protobuf fields that hold JSON text, as in Kubernetes' RawExtension.
 _JSON_FIELDS = ("raw", "Raw")
 # That JSON is not parsed here. Instead, every four commas or opening brackets in it count as one value.
 _JSON_MARKS_PER_VALUE = 4
+# A map's entry is encoded as a message with two fields: the key and the value.
+_MAP_ENTRY_FIELDS = 2
 _VARINT_BYTES_MAX = 10
 # Protobuf's wire types are the lowest three bits of a tag. These two have a variable size.
 _VARINT = 0
@@ -42,7 +44,7 @@ def from_wire(message_type: type[M], data: bytes) -> M:
         return message_type.FromString(data)
     except DecodeError as error:
         try:
-            repaired = _StringRepairer().repair(message_type.DESCRIPTOR, data, 0)
+            repaired = _StringRepairer().repair(message_type.DESCRIPTOR, data, depth=0)
         except ValueError:
             raise error from None
     return message_type.FromString(repaired)
@@ -77,15 +79,12 @@ def count_values(descriptor: Any, data: bytes, limit: int, depth: int = 0) -> in
             # These are packed numbers, of at least one byte each.
             count += size
             continue
-        # The limit is 2 higher, because the key and the value of a map's entry are subtracted below.
-        nested_count = count_values(inner, data[start:at], limit - count + 2, depth + 1)
-        count += len(inner.fields) // _FIELDS_PER_VALUE
-        # A map's entry counts as one value, as in JSON, and the entry itself has been counted already.
-        count += (
-            max(nested_count - 2, 0)
-            if inner.name.endswith("Entry") and len(inner.fields) == 2
-            else nested_count
-        )
+        # The nested call must not stop early because of the two fields that may be subtracted below.
+        nested_count = count_values(inner, data[start:at], limit - count + _MAP_ENTRY_FIELDS, depth + 1)
+        if inner.name.endswith("Entry") and len(inner.fields) == _MAP_ENTRY_FIELDS:
+            # The map's entry was counted at the top of the loop. Do not count its key and value as two more.
+            nested_count = max(nested_count - _MAP_ENTRY_FIELDS, 0)
+        count += nested_count + len(inner.fields) // _FIELDS_PER_VALUE
     return count
 
 
@@ -130,7 +129,7 @@ def _read_number(data: bytes, at: int) -> tuple[int, int]:
     if at < len(data) and data[at] < 0x80:
         return data[at], at + 1
     try:
-        number, length = read_varint(data[at : at + _VARINT_BYTES_MAX], 0)
+        number, length = read_varint(data[at : at + _VARINT_BYTES_MAX], start=0)
     except IndexError:
         raise ValueError("no number") from None
     return number, at + length

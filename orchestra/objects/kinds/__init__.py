@@ -50,8 +50,8 @@ if TYPE_CHECKING:
     )
     from orchestra.pb import api_v1_pb2 as api
 
-    # Python has no intersection types. With `Message` as a base, which a protocol may not normally have, an
-    # ApiObject has all methods of a message and is accepted wherever a message is.
+    # An ApiObject must be a Message and also have `metadata`. A protocol may not normally have a class such
+    # as `Message` as its base, hence the `type: ignore`.
     class ApiObject(Message, Protocol):  # type: ignore[misc]
         """An object of any kind: a generated message that has `metadata`.
 
@@ -62,11 +62,12 @@ if TYPE_CHECKING:
         @property
         def metadata(self) -> meta.ObjectMeta: ...
 
-    # The message class of a kind, for generic functions and classes. Because of the default, a class that is
-    # named without an argument, as in `kind: Kind`, stands for any kind.
+    # The message class of a kind, for generic functions and classes. With `default=ApiObject`, a plain `Kind`
+    # in an annotation means `Kind[ApiObject]`.
     ObjectT = TypeVar("ObjectT", bound=ApiObject, default=ApiObject)
     ObjectT_co = TypeVar("ObjectT_co", bound=ApiObject, default=ApiObject, covariant=True)
-    # For client methods that accept a Kind or a string. With a string, the type of the result is Any.
+    # For the API client's methods, which accept a Kind or its name: `get(POD, ...)` has the result type Pod,
+    # and `get("pods", ...)` has the result type Any.
     ObjectOrAnyT = TypeVar("ObjectOrAnyT", bound=ApiObject, default=Any)
 else:
     from typing import TypeVar
@@ -165,7 +166,7 @@ class Kind(Generic[ObjectT_co]):
 
     @cached_property
     def module(self) -> ModuleType:
-        """The module of the kind's strategy, imported at the first access. All custom kinds share one."""
+        """The module of the kind's strategy. For every custom kind, that is `strategies/added_kinds.py`."""
         name = self.oneof if self.is_built_in else "added_kinds"
         return import_module(f"orchestra.objects.strategies.{name}")
 
@@ -182,8 +183,8 @@ class Kind(Generic[ObjectT_co]):
 class AddedKind(Kind["custom.CustomObject"]):
     """A custom kind, which a CustomResourceDefinition has added to a master. Get it from `added_kind`.
 
-    It has only names, and no version or schema, so the instance stays valid when the definition changes. Its
-    `api_version` is just "GROUP/". `registry.Registry.definition` returns the current versions and schemas.
+    It stores the group, kind, plural and scope, but no version or schema, so the instance stays valid when
+    the definition's versions change. Its `api_version` lacks the version, as in "example.com/".
     The objects are CustomObject messages, each with its own apiVersion. Their store keys include the API
     group.
     """
@@ -223,7 +224,8 @@ def added_kind(group: str, kind: str, plural: str, namespaced: bool = True) -> A
     if found is None:
         with _added_kinds_lock:
             found = _added_kinds.setdefault(
-                names, AddedKind(0, kind, plural, f"{group}/", namespaced=namespaced)
+                names,
+                AddedKind(number=0, kind=kind, plural=plural, api_version=f"{group}/", namespaced=namespaced),
             )
     return found
 
@@ -406,7 +408,7 @@ class _ByMessage(dict["type[Message]", "Kind[Any] | None"]):
 
     def __missing__(self, message: "type[Message]") -> Kind | None:
         kind = BY_NAME.get(message.__name__)
-        # A part of an object can have the same name as a kind, as core.ResourceClaim does.
+        # The name is not enough: core.ResourceClaim, a part of a PodSpec, is not the kind ResourceClaim.
         self[message] = found = kind if kind is not None and kind.message is message else None
         return found
 
@@ -417,8 +419,8 @@ _BY_MESSAGE = _ByMessage()
 def kind_of(obj: ObjectT) -> Kind[ObjectT]:
     """Returns the kind of an object.
 
-    Custom objects carry their kind with them. On a master they are CustomObject messages, which have the
-    kind's names as fields. In a client they are ParsedObjects, which have the attribute `custom_kind`.
+    There are two classes of custom objects. A master uses the message CustomObject, which has the kind's
+    names as fields. A client uses `served.ParsedObject`, which has the kind in its attribute `custom_kind`.
 
     Raises: KeyError for a message that is only a part of an object, such as a PodSpec.
     """
@@ -489,7 +491,7 @@ def wrap(obj: ApiObject) -> "api.Object":
 
 
 def unwrap(envelope: "api.Object") -> Any:
-    """Returns the object in an `api.Object`, or None. Only the caller knows which kind to expect."""
+    """Returns the object in an `api.Object`, which can be of any kind, or None if it is empty."""
     which = envelope.WhichOneof("object")
     return getattr(envelope, which) if which else None
 

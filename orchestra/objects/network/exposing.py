@@ -60,8 +60,9 @@ def tls_of(ingress: networking.Ingress, host: str) -> networking.IngressTLS | No
 def issuer_of(ingress: networking.Ingress, host: str) -> str:
     """Returns the issuer of a host's certificate, or "" if the user supplies the certificate.
 
-    The issuer is `https.ACME`, or `https.CLUSTER` for the cluster's own certificate authority. The value
-    "auto" chooses the latter for a private host name: one without a dot, or in a domain for private use.
+    The issuer is `https.ACME`, or `https.CLUSTER` for the cluster's own certificate authority. If the
+    annotation says "auto", it is CLUSTER for a host name without a dot or in a domain for private use, and
+    ACME for any other.
     """
     requested = ingress.metadata.annotations.get(https.CERTIFICATE, "")
     if requested == https.AUTO:
@@ -72,7 +73,8 @@ def issuer_of(ingress: networking.Ingress, host: str) -> str:
 def failed_certificate(ingress: networking.Ingress, host: str) -> https.CertificateStatus | None:
     """Returns the status of a host's certificate if it reports a problem, and otherwise None.
 
-    A problem with an issuer that the Ingress no longer requests is ignored.
+    A status is ignored if it is from the cluster's CA while the Ingress now requests another issuer, or the
+    reverse.
     """
     tls = tls_of(ingress, host)
     wants_cluster_ca = issuer_of(ingress, host) == https.CLUSTER
@@ -94,7 +96,7 @@ def routes_of(ingress: networking.Ingress) -> Iterator[IngressRoute]:
         for each in rule.ingressRuleValue.http.paths:
             yield IngressRoute(rule.host, each.path or "/", each.backend.service.name, has_tls)
     if ingress.spec.HasField("defaultBackend"):
-        yield IngressRoute("", "/", ingress.spec.defaultBackend.service.name, False)
+        yield IngressRoute(host="", path="/", service=ingress.spec.defaultBackend.service.name, has_tls=False)
 
 
 def paths_of(
@@ -130,7 +132,7 @@ def tls_secret_name(host: str) -> str:
 
 
 def guessed_scheme(port: core.ServicePort) -> str:
-    """Guesses the URL scheme of a Service port. A TCP port with a nodePort is assumed to serve HTTP(S)."""
+    """Guesses the URL scheme of a Service port. Any TCP port with a nodePort counts as HTTP or HTTPS."""
     if port.protocol not in ("", "TCP"):
         return port.protocol.lower()
     protocol_hint = port.appProtocol or port.name.partition("-")[0]
@@ -159,8 +161,9 @@ def addresses_of(ingress: networking.Ingress) -> list[str]:
 def port_of(ingress: networking.Ingress, *, has_tls: bool) -> int:
     """Returns the port for HTTP or HTTPS at the first address of an Ingress's status.
 
-    The status does not tell which port has which protocol. So port 443, or else the highest port, is taken
-    for HTTPS, and the lowest other port for HTTP. Of 8080 and 8443, for example, 8443 is taken for HTTPS.
+    The status lists the ports, such as 80 and 443, or 8080 and 8443, but does not say which one has TLS. This
+    function guesses that HTTPS is on 443 if that is listed, and otherwise on the highest port. It guesses
+    that HTTP is on the lowest other port.
     """
     listed = [port.port for each in ingress.status.loadBalancer.ingress[:1] for port in each.ports]
     ports = sorted(listed or (80, 443), key=lambda port: (port == 443, port))
@@ -170,7 +173,8 @@ def port_of(ingress: networking.Ingress, *, has_tls: bool) -> int:
 def unresolved_warnings(events: Iterable[core.Event], recovery_reason: str) -> list[core.Event]:
     """Returns the newest Warning of each reason among one object's Events.
 
-    An Event with `recovery_reason` marks all earlier warnings as resolved, so those are left out.
+    `recovery_reason` is the reason of the Event that says that the object works again, such as "Served".
+    Warnings from before such an Event are left out.
     """
     by_reason: dict[str, core.Event] = {}
     for each in sorted(events, key=lambda event: int(event.metadata.resourceVersion)):

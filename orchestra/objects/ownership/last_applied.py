@@ -4,8 +4,9 @@ Client-side apply keeps the last applied manifest in an annotation. When kubectl
 applies the object on the server's side, `applies.py` uses that manifest to hand the fields over to the new
 field manager.
 
-A `VersionForm` describes the object's kind in one API version. `layout_in(form)` returns that version's
-schema, which says how its lists and maps are merged. `live` is the current object's JSON in that version.
+The parameter `form` is the object's kind in the API version of the request, such as Deployment in apps/v1.
+`layout_in(form)` returns its merge schema, which says, for example, by which key the items of a list are
+matched. `live` is the JSON of the stored object in that API version.
 
 `Entries` are the object's managedFields by `Owner`: the manager, operation, API version and subresource of an
 entry. Each `ManagedEntry` has the owned fields as a `FieldSet`, which is nested dicts in the format FieldsV1.
@@ -23,7 +24,7 @@ from orchestra.objects.ownership.scopes import VersionForm, layout_in, ownable
 from orchestra.objects.ownership.values import changes, fields_of, schema_errors
 
 LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
-# The default managers of `kubectl apply --server-side` and `orchestra apply --server-side`.
+# The default field manager names of `kubectl apply --server-side` and `orchestra apply --server-side`.
 KUBECTL = "kubectl"
 ORCHESTRA = "orchestra"
 
@@ -59,7 +60,8 @@ def _last_applied_manifest(form: VersionForm, live: dict[str, Any]) -> dict[str,
 def unchanged_fields(form: VersionForm, live: dict[str, Any]) -> FieldSet:
     """Returns the fields that still have their last applied value.
 
-    `kubectl apply --server-side` gets no conflict on these fields, even without --force-conflicts.
+    Client-side apply has set these fields, under another manager name. The caller ignores conflicts on them
+    when the manager KUBECTL applies, so that switching to --server-side needs no --force-conflicts.
     """
     last = _last_applied_manifest(form, live)
     layout = layout_in(form)
@@ -90,8 +92,10 @@ def take_over_client_side_fields(
 
     `value` is the JSON of the object after the server-side apply. Returns it and the new managed fields.
 
-    The Update entry that owns the annotation is deleted, and `owner` gets those of its fields that are in the
-    last applied manifest. The rest are mostly defaults, which an applying manager should not own.
+    Client-side apply has left an entry with the operation Update, which owns the annotation. That entry is
+    deleted, and `owner` gets those of its fields that are in the last applied manifest. Its other fields are
+    mostly defaults. If `owner` got those too, its next apply would remove them, since the manifest lacks
+    them.
     """
     last = _last_applied_manifest(form, live)
     if last is None:

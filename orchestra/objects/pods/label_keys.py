@@ -1,7 +1,7 @@
 """Implements matchLabelKeys and mismatchLabelKeys in pod affinity and topology spread constraints.
 
-When a pod is created, the API server turns each such key into a selector requirement that has the value of
-the pod's own label.
+When a pod is created, the API server turns each such key into a selector requirement. For a pod with the
+label `app: web`, `matchLabelKeys: [app]` adds the requirement `app in (web)`.
 """
 
 from collections.abc import Iterator

@@ -3,10 +3,9 @@
 A PersistentVolumeClaim is a request for storage, which pods refer to in their volumes. The base class in
 `strategy.py` documents each attribute and method of a strategy.
 
-A violation that is added to `errors.lenient` rejects only writes through the Kubernetes REST API. Other
-writes, such as those through Orchestra's gRPC API, are stored with a warning, because the earlier release
-0.4.0 accepted such objects. `errors.with_kubernetes_*` records the field path or reason that Kubernetes
-reports, where ours differs.
+Orchestra has its own gRPC API besides the Kubernetes REST API. A violation that is added to `errors` rejects
+a write through either. One that is added to `errors.lenient` rejects a REST write, but is only a warning for
+a gRPC write, so that manifests that Orchestra 0.4.0 accepted keep working.
 """
 
 from collections.abc import Iterator, Sequence
@@ -57,6 +56,7 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
     Source: Kubernetes' ValidatePersistentVolumeClaim and ValidatePersistentVolumeClaimUpdate.
     """
 
+    # metadata.generation is not maintained for this kind.
     has_generation = False
     columns = (
         "NAME", "STATUS", "VOLUME", "CAPACITY", "ACCESS MODES", "STORAGECLASS", "VOLUMEATTRIBUTESCLASS", "AGE"
@@ -76,8 +76,7 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
     ) -> None:
         """Keeps volumeName and storageClassName if the update omits them. The cluster may have set them.
 
-        If the stored value is not empty, `validate_before_defaults` also reports the omission. So a REST
-        client's update is rejected, while any other update keeps the old value and gets a warning.
+        A REST update that omits a non-empty value is rejected by `validate_before_defaults` instead.
         """
         for field in ("volumeName", "storageClassName"):
             if old.spec.HasField(field) and not new.spec.HasField(field):
@@ -89,10 +88,12 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
         obj: storage.PersistentVolumeClaim,
         old: storage.PersistentVolumeClaim | None,
     ) -> None:
-        errors.not_empty_if_set("spec", obj.spec, "volumeMode")
+        """Checks the object as the client sent it. The caller passes `errors.lenient` as `errors`."""
+        errors.not_empty_if_set(path="spec", message=obj.spec, field="volumeMode")
         for field in ("volumeName", "storageClassName"):
             if old is not None and getattr(old.spec, field) and not obj.spec.HasField(field):
                 why = f"{_IMMUTABLE}: repeat the value {getattr(old.spec, field)}"
+                # REST clients see this error at the path `spec`, as in Kubernetes.
                 errors.with_kubernetes_path(f"spec.{field}", "spec").forbidden(f"spec.{field}", why)
 
     def validate(self, errors: FieldErrors, obj: storage.PersistentVolumeClaim) -> None:

@@ -5,8 +5,8 @@ points. A parameter named `signer` is the private key of the issuing CA.
 
 The certificates are valid from 1970 to 9999, so that neither a wrong clock nor a long shutdown locks a
 machine out. Access ends by revocation instead: the cluster stores each client's public key in a record called
-a "credential", which masters check when they authenticate the client. Only a certificate that is issued for a
-CertificateSigningRequest expires, because masters and node agents do not use those for themselves.
+a "credential", and masters (API servers) reject a client whose credential was revoked. The exception is a
+certificate that is issued for a CertificateSigningRequest, which has a limited validity, as in Kubernetes.
 """
 
 import hashlib
@@ -40,14 +40,18 @@ class CertificateSubject(NamedTuple):
 
     # The common name, which is cut to 64 bytes.
     name: str
-    # The key in the form of `lookup_key`.
+    # The certificate's public key, as `lookup_key` returns it.
     public_key: bytes
     # Whether the certificate is valid for a TLS server. The cluster's CA issues those only to masters.
     is_server: bool
 
 
 def authority_certificate(public_key: bytes, signer: bytes) -> bytes:
-    """Returns a CA certificate. `signer` is the CA's own private key, or the previous CA's to cross-sign."""
+    """Returns the certificate of the CA that has `public_key`.
+
+    For a self-signed certificate, `signer` is that CA's own private key. When the CA is rotated, `signer` can
+    be the old CA's private key, so that clients that trust the old CA also trust the new one.
+    """
     builder = base_certificate(_authority_name(public_key), load_public_key(public_key), is_authority=True)
     return _sign(builder, signer)
 
@@ -65,9 +69,9 @@ def pinned_authority(pin: bytes) -> bytes:
     """Returns a CA certificate for `pin`, the CA's public key in a join string. Raises: UsageError.
 
     A join string is the line that `orchestra token create` prints, with which a machine joins the cluster.
-    That machine verifies the masters with this certificate as its trust root. It lacks the CA's private key,
-    so it signs with a throwaway key: TLS does not check a trust root's signature. The subject matches the
-    issuer in the masters' certificates, because a CA's name is derived from its public key.
+    That machine knows only the CA's public key, but TLS needs a certificate as its trust root. So this
+    function builds one, and signs it with a random key. That works because TLS does not check a trust root's
+    signature: it uses only the public key and the subject name, and the name is derived from that key.
     """
     try:
         return authority_certificate(pin, new_key())
@@ -133,7 +137,7 @@ def lookup_key(key: CertificatePublicKeyTypes) -> bytes:
     return hashlib.sha256(der).digest()
 
 
-# Cached, because a master authenticates all its callers again after each revocation.
+# Cached, because after each revocation a master checks the certificates of all connected clients again.
 @lru_cache(maxsize=8192)
 def subject_of(der: bytes) -> CertificateSubject:
     """Reads a certificate in DER; it does not check the signature. Raises: BadRequest."""

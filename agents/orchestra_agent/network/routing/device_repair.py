@@ -3,13 +3,16 @@
 `node_routes.py` calls `repair` after each change of the machine's network. Only what is wrong is written,
 because each write causes a netlink notification, and so another call. All functions block, and raise OSError.
 
-The `NetworkLayout` has the node's own IP `address`, the `names` of its devices, and in `families` its pod
-CIDR (`node_cidr`) for each IP family. The gateway device is a bridge without ports that holds the node's own
-addresses in those CIDRs: the pods' `gateway`, and the `proxy_address` from which the node's HTTP proxy for
-Ingresses connects to pods. The tunnel device is the VXLAN device.
+The `NetworkLayout` has the node's own IP `address`, the `names` of its network devices, and in `families` its
+pod CIDR (`node_cidr`) for each IP family. There are three kinds of device:
 
-A pod's device is the host end of its veth pair. Its name and the pod's addresses follow from the pod number:
-the offset of the pod's address in the node's CIDR. `mac_of` derives a MAC address from an IP address.
+- The gateway device carries no traffic between pods. It holds two addresses of each pod CIDR: the pods'
+  default `gateway`, and the `proxy_address`, which is the source IP of the node's Ingress proxy.
+- The tunnel device is the VXLAN device to other nodes.
+- A pod's device is the host end of its veth pair. Its name is derived from the pod number: 5 for the pod with
+  the address 10.0.1.5 in 10.0.1.0/24.
+
+`mac_of` derives a MAC address from an IP address.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -105,9 +108,9 @@ def _repair_forwarding(kernel: Rtnetlink, layout: NetworkLayout, snapshot: Kerne
         not_forwarding = kernel.links_without_forwarding()
         # The devices that have the node's own IP address.
         uplinks = snapshot.links_with_address(layout.address) if not_forwarding else set()
-        own_prefixes = (layout.names.pod_device_prefix, layout.names.tunnel_device)
+        pod_and_tunnel_prefixes = (layout.names.pod_device_prefix, layout.names.tunnel_device)
         for name, link in snapshot.links.items():
-            carries_pod_traffic = link.ifindex in uplinks or name.startswith(own_prefixes)
+            carries_pod_traffic = link.ifindex in uplinks or name.startswith(pod_and_tunnel_prefixes)
             if link.ifindex in not_forwarding and carries_pod_traffic:
                 with devices.ignore_missing_device():
                     devices.set_sysctl(f"ipv4/conf/{name}/forwarding", 1)

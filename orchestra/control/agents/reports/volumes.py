@@ -7,10 +7,10 @@ A node *holds* a volume if the volume's data, or a copy, is on its disk. `volume
 node on which pods use the volume. An agent reports that it has *provided* the volume (created its folder at
 the requested size), that it has erased it, or why it has failed.
 
-The agent also saves each PersistentVolume object on its disk, as its *record* of the volume. After the store
-was restored from a backup, that record may be newer than the stored object. The agent then sends the record
-in `VolumeReport.held`, and the volume is updated or recreated from it (see `volume_recovery.py`). Only such a
-report can change more than a volume's annotations.
+The agent also saves a copy of each PersistentVolume object on its disk, called its *record* of the volume.
+After the store (Orchestra's etcd) was restored from a backup, that record may be newer than the stored
+object. The agent then sends the record in the report's field `held`. With such a report, this module updates
+or recreates the whole object (see `volume_recovery.py`). With any other report, it changes only annotations.
 """
 
 import asyncio
@@ -36,8 +36,8 @@ from orchestra.store.objects.worker_pool import run_workers, sleep_with_replacem
 log = get_logger("agents")
 
 _FAILURE_CHARS_MAX: Final = 1000
-# A report with a record (`held`) is accepted even for a volume that is not in the store. To bound the queue,
-# it is dropped if this many reports are already waiting.
+# A report with a record is dropped if this many reports are already waiting. Other reports need no limit,
+# because they are accepted only for volumes that are in the store.
 _HELD_MAX: Final = 4096
 
 
@@ -97,7 +97,7 @@ class VolumeReportWriter:
 
     def enqueue(self, report: agent.VolumeReport) -> None:
         """Queues a report, replacing an older one for the same volume. A failure is recorded as an Event."""
-        volume = self._volumes.get("", report.name)
+        volume = self._volumes.get(namespace="", name=report.name)
         if report.HasField("held"):
             is_accepted = report.held.metadata.name == report.name and len(self._waiting) < _HELD_MAX
         else:
@@ -135,7 +135,8 @@ class VolumeReportWriter:
             else:
                 log.debug("cannot write a volume report yet", node=self._node, why=error)
                 self._waiting.setdefault(name, report)
-                # The pool starts an extra worker for this sleep, so other volumes' reports are still written.
+                # During this sleep, `run_workers` runs `_step` in another task, so that the reports of other
+                # volumes are still written.
                 await sleep_with_replacement(self._backoff.next_ms() / 1000)
         else:
             self._backoff.reset()
@@ -164,17 +165,18 @@ class VolumeReportWriter:
             volume = await objects.create(restored)
         else:
             return
-        # The annotation FOUND tells the user what was recovered from the node's disk.
+        # `adopt_node_record` and `recreated_volume` may put a message for the user into the annotation FOUND,
+        # for example that the store lacked this volume. A new message is also recorded as an Event.
         notice = volume.metadata.annotations.get(FOUND)
         if notice and (before is None or notice != before.metadata.annotations.get(FOUND)):
             log.warning(notice, volume=name)
             self._recorder.record(volume, "Warning", "VolumeFound", notice, host=self._node)
 
     async def _remove_pods(self, volume: storage.PersistentVolume, node: str) -> None:
-        """Force-deletes the volume's pods on `node`, from which the volume has moved since the backup.
+        """Force-deletes the pods on `node` that use the volume.
 
-        A volume moves when its data is copied to another node, or when a replica there takes over. The
-        restored store still has these pods, but they had stopped before the volume moved.
+        `node` had the volume when the backup was made. Later these pods stopped, and Orchestra moved the
+        volume to another node. The pods exist again only because the store was restored.
         """
         namespace, claim = claim_of(volume)
         for pod in self._pods.by_index(BY_NODE, node):

@@ -70,7 +70,7 @@ def _is_relevant_change(old: core.Pod | None, new: core.Pod | None) -> bool:
 
 @dataclass(slots=True)
 class _JobState:
-    """The state of a running Job that only the leader (the master that runs the controllers) has."""
+    """What the controller keeps in memory about a running Job. It is lost when the leader changes."""
 
     # The Job's uid.
     uid: str
@@ -87,13 +87,14 @@ class JobsReconciler:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._clock = context.clock
         self._rng = context.objects.rng
-        # Makes this controller's writes. `wait_until_cached` waits until the informers show those for a Job.
+        # Writes to the store, and remembers for which Job each write was made.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
-        # Has the informers of Jobs (`owners`) and pods (`cache`), and queues a Job when it or one of its pods
-        # changes. A Job `may_run_pods` while it has not finished and is not being deleted.
+        # `Dependents` queues a Job whenever the Job or one of its pods changes. It also adopts and releases
+        # pods. `may_run_pods` is true for a Job that has not finished and is not being deleted.
         self._dependents = Dependents(
             context, JOB, POD, self.queue, self._writes, _is_relevant_change, may_adopt=jobs.may_run_pods
         )
+        # The informers of Jobs and of pods.
         self._jobs = self._dependents.owners
         self._pods = self._dependents.cache
         self._pods.add_index(_UNCOUNTED, _uncounted_pod_keys)
@@ -111,6 +112,7 @@ class JobsReconciler:
 
     async def reconcile(self, key: Key) -> ReconcileResult:
         """Counts the pods that have ended, and creates or stops others."""
+        # Wait until both informers have seen this controller's earlier writes to the Job and its pods.
         await self._writes.wait_until_cached(key, *self.informers)
         job = self._jobs.get(*key)
         # With spec.managedBy, a Job can ask for another controller than the built-in one.
@@ -160,11 +162,13 @@ class JobsReconciler:
         key = key_of(job)
         uid = job.metadata.uid
         if key not in self._states or self._states[key].uid != uid:
-            # An "ending" says whether a pod has succeeded or failed. It is None for a pod that has not ended.
-            # The index BY_CONTROLLER lists pods by the uid of their controlling owner.
-            endings = (job_pods.ending_of(job, pod) for pod in self._pods.by_index(BY_CONTROLLER, uid))
+            # The index BY_CONTROLLER lists pods by the uid of their controlling owner. `ending_of` returns a
+            # pod's outcome, such as success or failure, or None if it has none yet.
+            outcomes = (job_pods.ending_of(job, pod) for pod in self._pods.by_index(BY_CONTROLLER, uid))
             now = self._clock.wall_ns() // NS_PER_SECOND
-            self._states[key] = _JobState(uid, FailureStreak().after(filter(None, endings), now))
+            # Replay the outcomes, starting from a streak of no failures.
+            streak = FailureStreak().after(filter(None, outcomes), now)
+            self._states[key] = _JobState(uid, streak)
         return self._states[key]
 
     def _assign_names(self, namespace: str, pods: Sequence[core.Pod], state: _JobState) -> None:
@@ -216,7 +220,8 @@ class JobsReconciler:
         """
         key = key_of(job)
         try:
-            # This annotates the pod as one that its Job deletes, unless it has ended.
+            # `mark_stopped` adds an annotation to an active pod, so that its deletion is not counted as a
+            # failure later.
             marked = await self._writes.mutate(key, pod, job_pods.mark_stopped)
             if not is_active(marked):
                 return

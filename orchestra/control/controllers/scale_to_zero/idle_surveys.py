@@ -1,4 +1,4 @@
-"""Asks the agents of all nodes how long Services have been idle, for scale to zero.
+"""Asks all node agents (Orchestra's kubelets) how long Services have been idle, for scale to zero.
 
 Only a node knows the connections that pass through it, so the scale-to-zero controller needs an answer from
 every node before it scales a workload down. A *survey* is one such round of queries and reports. It covers
@@ -25,8 +25,8 @@ from orchestra.pb import agent_v1_pb2 as agent
 SURVEY_TIMEOUT_SECONDS: Final = 8.0
 # A survey takes no further workload once it has this many Services.
 SERVICES_MAX: Final = 200
-# The pause after a survey, per node. It limits the master that runs the controllers to a few hundred queries
-# a second.
+# The pause between two surveys is this times the number of nodes. A survey sends one query to each node, so
+# the controller sends at most 500 queries a second on average.
 PAUSE_SECONDS_PER_NODE: Final = 0.002
 
 
@@ -46,9 +46,9 @@ class _Survey:
 class IdleSurveys:
     """Queues the workloads' requests, and runs one survey at a time.
 
-    `service_use` is the link to the node agents: it has an outbox for messages to each connected agent, and
-    passes on their reports. `serving_nodes` is the set of nodes that must answer, which the caller keeps
-    current. `on_result` is called with a workload's uid when its result is ready.
+    `service_use` is the link to the node agents: it has a send queue (*outbox*) for each connected agent,
+    and calls its `on_report` with their answers. `serving_nodes` is the set of nodes that must answer, which
+    the caller keeps current. `on_result` is called with a workload's uid when its result is ready.
     """
 
     def __init__(
@@ -63,7 +63,7 @@ class IdleSurveys:
         self._asked: dict[str, Sequence[str]] = {}
         self._results: dict[str, SurveyResult] = {}
         self._has_work = asyncio.Event()
-        self._survey = _Survey(0, set())
+        self._survey = _Survey(id=0, waiting=set())
         service_use.on_report = self._handle_report
 
     def request(self, uid: str, services: Sequence[str]) -> None:
@@ -103,7 +103,7 @@ class IdleSurveys:
             asked, self._asked = self._asked, {}
             for uid, workload_services in asked.items():
                 idle_ms = min(self._survey.idle_ms.get(each, 0) for each in workload_services)
-                self._results[uid] = SurveyResult(idle_ms * NS_PER_MS, silent)
+                self._results[uid] = SurveyResult(idle_ns=idle_ms * NS_PER_MS, silent_nodes=silent)
                 self._on_result(uid)
             await asyncio.sleep(len(outboxes) * PAUSE_SECONDS_PER_NODE)
 
@@ -112,13 +112,14 @@ class IdleSurveys:
         survey = self._survey = _Survey(self._survey.id + 1, set(outboxes))
         message = agent.MasterMessage(idle_query=agent.IdleQuery(id=survey.id, services=services))
         unsent = dict(outboxes)
+        # The control plane sends changes of Services and endpoints to the agents. In a large cluster, it
+        # delays them by up to this long, to limit their rate.
+        update_delay_seconds = self._service_use.delay_ms() / 1000
         with suppress(TimeoutError):
-            # In a large cluster, updates to the agents are rate-limited, which delays them by up to
-            # `delay_ms`.
-            async with asyncio.timeout(SURVEY_TIMEOUT_SECONDS + self._service_use.delay_ms() / 1000):
-                # Each agent is asked only after it has `applied` the updates so far, which may mark endpoints
-                # as not ready. Otherwise a connection could still reach a pod after the agent has reported it
-                # idle. `iterate_time_sliced` lets other tasks run during a long loop.
+            async with asyncio.timeout(SURVEY_TIMEOUT_SECONDS + update_delay_seconds):
+                # `applied()` completes when the agent has applied all earlier changes, which may mark
+                # endpoints as not ready. If the agent were asked sooner, a connection could still reach a pod
+                # after the answer. `iterate_time_sliced` lets other tasks run during a long loop.
                 waits = {
                     node: outbox.applied() async for node, outbox in iterate_time_sliced(outboxes.items())
                 }

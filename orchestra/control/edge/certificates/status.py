@@ -29,6 +29,9 @@ from orchestra.objects.times import format_seconds
 from orchestra.store.events import EventType
 from orchestra.store.informer import Informer
 
+# The text of a Secret's problem is cut to this length in Events and in the annotation.
+_PROBLEM_CHARS_MAX = 900
+
 
 def events_for_change(
     before: CertificateStatus | None, after: CertificateStatus
@@ -58,7 +61,7 @@ def events_for_change(
         events.append(("Normal", "CertificateOrdered", f"Asking {issuer} for a certificate for {hosts}"))
     if after.problem and (before is None or (before.problem, before.next) != (after.problem, after.next)):
         again = f". The next attempt is at {format_seconds(after.next)}" if after.next else ""
-        text = f"For {secret}: {after.problem:.900}" if after.secret else after.problem
+        text = f"For {secret}: {after.problem[:_PROBLEM_CHARS_MAX]}" if after.secret else after.problem
         events.append(("Warning", "CertificateFailed", text + again))
     return [
         (type, reason, text.replace("the", "The", 1) if text.startswith("the ") else text)
@@ -69,7 +72,8 @@ def events_for_change(
 class CertificateStatusReconciler:
     """Reconciles Ingresses and Gateways.
 
-    A new leader reads from STATUS_ANNOTATION what has already been reported, and so repeats no Events.
+    After a restart or a change of leader, it takes the statuses in STATUS_ANNOTATION as already reported, so
+    that it does not record their Events again.
     """
 
     def __init__(
@@ -78,6 +82,7 @@ class CertificateStatusReconciler:
         requesters: RequesterIndex,
         statuses: Mapping[SecretKey, CertificateStatus],
     ) -> None:
+        # `context.objects` is the object store. Its random number generator `rng` adds jitter to retries.
         self.queue: WorkQueue[RequesterRef] = WorkQueue(rng=context.objects.rng)
         # The caches that must be synced before the workers start. This reconciler reads none itself.
         self.informers: tuple[Informer, ...] = ()
@@ -105,20 +110,21 @@ class CertificateStatusReconciler:
         if requester is None:
             return DONE
         metadata = requester.obj.metadata
-        # An object requests certificates with the annotation `orchestra.dev/certificate`. `desired` has the
-        # requested hosts by Secret name, and the mistakes in that request.
+        # An object requests certificates with the annotation `orchestra.dev/certificate`. `desired.secrets`
+        # has the requested hosts by Secret name. `desired.problems` has a message for each invalid request.
         desired = requester.desired
         before = {
             each.secret: each
             for each in (reported if uid == metadata.uid else read_certificate_statuses(metadata.annotations))
         }
-        # Mistakes in the request are reported as a status with an empty Secret name.
+        # Invalid requests are reported as a status with an empty Secret name.
         statuses = [CertificateStatus("", problem=summarize(desired.problems))] if desired.problems else []
         for name, hosts in sorted(desired.secrets.items()):
             if found := self._statuses.get((key.namespace, name)) or before.get(name):
-                # Other objects may have more hosts in the same Secret.
+                # Several objects can share a Secret, whose certificate then covers the hosts of them all.
+                # Report only this object's hosts.
                 own = tuple(each for each in found.hosts if each in hosts) or tuple(sorted(hosts))
-                statuses.append(found._replace(hosts=own, problem=found.problem[:900]))
+                statuses.append(found._replace(hosts=own, problem=found.problem[:_PROBLEM_CHARS_MAX]))
         for each in statuses:
             for event in events_for_change(before.get(each.secret), each):
                 self._recorder.record(requester.obj, *event)

@@ -15,7 +15,10 @@ class DecisionPaused(Exception):
 
 
 class WorkBudget:
-    """Counts work in units of about a microsecond. The budget is unlimited outside a `limited` block."""
+    """Counts work. The budget is unlimited outside a `limited` block.
+
+    No clock is read: callers estimate their work, and one unit stands for about a microsecond of CPU time.
+    """
 
     def __init__(self) -> None:
         self._units_left = math.inf

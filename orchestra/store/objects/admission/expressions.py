@@ -7,13 +7,13 @@ and is repeated in a thread if it exceeds that.
 CEL evaluation is synchronous, but the variable `authorizer` needs an asynchronous authorization check. So an
 evaluation is aborted at each new check, and repeated once the decision is known.
 
-A "form" (class `Resource`) is a kind in one API version, such as Deployment in apps/v1, and `form.stored` is
-the `Kind` as which the server stores its objects. The expressions see the objects converted to the version of
-the argument `form`. "Programs" are the compiled expressions of one webhook or policy.
+A "form" (class `Resource`) is a kind in one API version, such as Deployment in apps/v1. A webhook or policy
+may ask for another version than the client used. The parameter `form` is the version that it asks for, and
+its expressions see the objects converted to that. "Programs" are its compiled expressions.
 
-`Attributes` describes the request: its `form` is the one that the client used, and its `author` is the user
-who makes it. Its `snapshot` is an immutable view of all webhook configurations and admission policies, which
-requests share until one of those changes.
+`Attributes` describes the request. `attributes.form` is the form that the client used, and `author` is the
+user who makes the request. `snapshot` is an immutable view of all webhook configurations and admission
+policies, which requests share until one of those changes.
 """
 
 import asyncio
@@ -47,17 +47,18 @@ class _AuthorizationNeeded(Exception):
 
 
 async def conditions_hold(conditions: Sequence[Any], attributes: Attributes, form: Resource) -> bool | str:
-    """Evaluates a webhook's `matchConditions` for a request that its rules match in `form`.
+    """Evaluates a webhook's `matchConditions` for a request.
 
     Returns whether they hold, or the text of an error, to which the failure policy applies.
     Raises: ApiError if the objects cannot be converted.
     """
     texts = conditions_source(conditions)
-    # `memoized` calls `_new_program_cache` once for each snapshot, and afterwards returns the same dict.
+    # Get the snapshot's cache. `memoized` creates it with the given function at the first call.
     programs_by_texts = attributes.snapshot.memoized(_new_program_cache)
     if texts not in programs_by_texts:
         programs_by_texts[texts] = await compile_programs(texts)
-    return await Expressions(attributes).run(programs_by_texts[texts], form, None, Evaluation.match)
+    expressions = Expressions(attributes)
+    return await expressions.run(programs_by_texts[texts], form, params=None, evaluate=Evaluation.match)
 
 
 def _new_program_cache(snapshot: ConfigurationSnapshot) -> dict[ExpressionTexts, AdmissionPrograms]:
@@ -70,8 +71,8 @@ def _new_program_cache(snapshot: ConfigurationSnapshot) -> dict[ExpressionTexts,
 
 async def compile_programs(source: ExpressionTexts) -> AdmissionPrograms:
     """Compiles the expressions of a policy or a webhook in a thread. The compiler caches its results."""
-    # The string names a queue, whose calls run one at a time.
-    return await compute_in_thread(partial(compile_cached, source), "compiling")
+    # Calls with the same `queue_name` run one at a time.
+    return await compute_in_thread(partial(compile_cached, source), queue_name="compiling")
 
 
 class Expressions:
@@ -104,7 +105,8 @@ class Expressions:
             try:
                 if is_cheap:
                     return evaluate(Evaluation(programs, values, self._inline_budget))
-                return await compute_in_thread(partial(evaluate, Evaluation(programs, values)), "evaluating")
+                work = partial(evaluate, Evaluation(programs, values))
+                return await compute_in_thread(work, queue_name="evaluating")
             except InlineBudgetExceeded:
                 is_cheap = False
             except _AuthorizationNeeded as needed:
@@ -112,7 +114,7 @@ class Expressions:
                 access_check = needed.args[0]
                 # `authorize` is None if the server has no authorization, and then everything is allowed.
                 self._decisions[access_check] = (
-                    AccessDecision(True)
+                    AccessDecision(allowed=True)
                     if authorize is None
                     else await authorize(self._attributes.author, access_check)
                 )
@@ -146,6 +148,7 @@ class Expressions:
 
     async def _namespace(self) -> Json | None:
         attributes = self._attributes
+        # `form.stored` is the form's kind. A request about a Namespace has no `namespaceObject`.
         if attributes.form.stored is NAMESPACE:
             return None
         stored = await attributes.namespace_object()

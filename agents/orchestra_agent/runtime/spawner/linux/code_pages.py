@@ -1,4 +1,4 @@
-"""Tunes this process's memory: unmaps rarely used code, and takes the page faults after a fork in advance.
+"""Tunes this process's memory: unmaps rarely used code, and copies copy-on-write pages before they are used.
 
 Pages of programs and libraries are mapped from files. A page that was never written to can be unmapped, and
 the next use maps it again, mostly from the page cache. For the node agent and its spawner (the process that
@@ -42,12 +42,12 @@ def release_code_pages() -> None:
 
 
 def take_page_faults() -> None:
-    """Takes the copy-on-write faults that follow a fork now, so that they do not delay a container's start.
+    """Copies the pages that are shared since a fork, so that page faults do not delay a container's start.
 
-    The spawner can fork a container's process in advance. Parent and child share their memory until they
-    write to it, and Python writes a reference count whenever it uses an object. This function copies all
-    resident private writable pages, even those that would never be written, so call it only while idle.
-    Before Linux 5.14 it does nothing.
+    The spawner can fork a container's process before it is needed. Parent and child then share each page
+    until one of them writes to it, which causes a page fault and a copy. Python writes to many pages, because
+    it updates reference counts. This function cannot know to which, so it copies every writable page that is
+    in memory. Call it only while idle. Before Linux 5.14 it does nothing.
     """
     with open("/proc/self/maps", "rb") as file:
         lines = [line for line in file if b" rw-p " in line]

@@ -4,8 +4,10 @@ It is only in the memory of the leader, the elected control-plane process that r
 
 `behavior.py` needs the earlier recommendations (numbers of replicas) for stabilization windows, and the
 earlier changes for scaling policies. `replica_calculator.py` needs to know when each pod was *serving*, that
-is, running and ready. A *brief* measurement averages CPU usage over less than 10 s, and may show only a spike
-or a pause.
+is, running and ready.
+
+Unlike Kubernetes, Orchestra also scales on *brief* measurements, which average CPU usage over less than 10 s.
+Such a measurement may show only a spike or a pause in the load.
 
 All times are readings of the monotonic clock, in nanoseconds.
 """
@@ -47,11 +49,11 @@ class AutoscalerHistory:
     # The recommendations that may still be the highest of a window, and those that may be the lowest.
     highs: Series = ()
     lows: Series = ()
-    # Like `lows`, without the drops that were recorded with `may_be_low` (see `with_recommendation`). The
-    # stabilization window for scaling up uses this series.
+    # Like `lows`, but it omits a decrease that may be only a pause in the load. The stabilization window for
+    # scaling up uses this series.
     lasting_lows: Series = ()
-    # Like `highs`, for the argument `sustained` of `with_recommendation`. `behavior.py` limits a scale-up by
-    # these numbers, so that repeated CPU spikes do not each add more replicas.
+    # Like `highs`, but of recommendations that ignore CPU spikes. The scale-up policies are also applied to
+    # the recent maximum of this series, so that repeated spikes do not each add more replicas.
     sustained: Series = ()
     # The replicas that the autoscaler has added, and as negative numbers those that it has removed.
     changes: Series = ()
@@ -78,7 +80,7 @@ class AutoscalerHistory:
         """
         if self.highs and self.highs[-1][0] > now_ns - _GAP_NS:
             return self
-        return self.with_recommendation(replicas, replicas, replicas, now_ns)
+        return self.with_recommendation(wanted=replicas, allowed=replicas, sustained=replicas, now_ns=now_ns)
 
     def with_recommendation(
         self, wanted: int, allowed: int, sustained: int, now_ns: int, *, may_be_low: bool = False
@@ -86,16 +88,16 @@ class AutoscalerHistory:
         """Returns the history with a recommendation added.
 
         Args:
-            wanted: the recommendation.
-            allowed: `wanted`, capped by how far the autoscaler may scale up in this decision.
-            sustained: a recommendation that ignores spikes. It is computed with a CPU usage of 0 in place of
-                each brief measurement.
-            may_be_low: whether `wanted` may be too low, because a measurement was brief, or because a pod was
-                left out that began to serve only after the other pods' measurements had started.
+            wanted: the replicas that the metrics call for.
+            allowed: `wanted`, or less if the limits on scaling up do not permit that many now.
+            sustained: what `wanted` would be without CPU spikes. To compute it, the caller assumes that each
+                pod with a brief measurement uses no CPU.
+            may_be_low: whether `wanted` may underestimate the load. That is so if a measurement was brief,
+                or if the usage of a pod was ignored because the pod has only just become ready.
         """
         lasting = self.lasting_lows
-        # Kubernetes measures over longer periods, in which a short pause in the load hardly shows. So here,
-        # too, a pause must not restart the stabilization window for scaling up.
+        # A low recommendation blocks scaling up for a whole stabilization window. A short pause in the load
+        # must not have that effect, because it has none in Kubernetes, which averages over longer periods.
         is_pause = may_be_low and lasting and wanted < lasting[-1][1]
         return replace(
             self,
