@@ -40,7 +40,7 @@ class Memo(dict[K, V]):
 
 
 class RecursiveMemo(dict[K, V]):
-    """Caches values that may contain themselves, such as the description of a recursive message type.
+    """Caches values whose references may form cycles, such as the schema of a recursive message type.
 
     `new` returns an empty value for a key. `fill` completes that value, and may look up any key meanwhile.
     Several threads may share the cache. While one fills a value, others that look it up wait for a lock, and

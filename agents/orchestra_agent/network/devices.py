@@ -1,9 +1,9 @@
 """Creates and removes the network devices of a node's pod network. All functions block, and raise OSError.
 
-The gateway device holds the node's own addresses in its pod CIDRs. Each pod has a veth pair and a route to
-it. The pod's addresses and the name of the pair's host end follow from its pod number, the offset of its
-address in the node's CIDR. There is no bridge between pods: every packet is routed, so that replies from a
-Service pass through connection tracking without the kernel module br_netfilter.
+The gateway device holds the node's own addresses in its pod CIDRs. Each pod has a veth pair, and the node has
+a route to each pod. A pod's addresses and the name of the pair's host end follow from its pod number, the
+offset of its address in the node's CIDR. There is no bridge between pods: every packet is routed, so that
+replies from a Service pass through connection tracking without the kernel module br_netfilter.
 
 Several nodes may share a machine. So each node has a "tag", a random number, from which `KernelNames` derives
 the names of its devices and nftables tables, and the metric of its routes. A `NetworkLayout` has these
@@ -77,7 +77,7 @@ def make_gateway(layout: NetworkLayout) -> None:
         kernel.set_up(link)
         for family in layout.families:
             kernel.add_address(link, family.gateway)
-            # The source address from which the node's Ingress proxy connects to pods.
+            # The node's proxy for Ingress traffic connects to pods from this second address.
             kernel.add_address(link, family.proxy_address)
     start_forwarding(layout)
 
@@ -131,10 +131,10 @@ def set_ipv6_sysctls(name: str, layout: NetworkLayout) -> None:
 
 
 def set_checksum_offload(name: str, is_enabled: bool) -> None:
-    """Sets whether a device may leave checksums and segmentation to the device below it (`ethtool -K tx`).
+    """Turns a device's checksum and segmentation offload on or off, like `ethtool -K NAME tx on|off`.
 
-    A packet that passes only through virtual devices then never gets its checksum, and Linux accepts it so.
-    But slirp4netns, which receives the packets of a node whose agent is not root, needs valid checksums.
+    With offload, a packet that passes only through virtual devices never gets a checksum. Linux accepts that,
+    but slirp4netns, which relays the packets of a rootless node agent's pods, needs valid checksums.
     """
     # struct ethtool_value, and a struct ifreq that points to it.
     value = array.array("I", (_ETHTOOL_STXCSUM, is_enabled))
@@ -156,7 +156,7 @@ def connect_pod(layout: NetworkLayout, number: int, namespace: int, mtu: int) ->
         # A device of this name may be left from an interrupted attempt, or from a pod that has ended: the
         # kernel deletes a namespace and its devices with a delay.
         node.delete_link(name)
-        node.add_veth(((name, node_mac), (_POD_INTERFACE, pod_mac)), mtu, namespace)
+        node.add_veth(ends=((name, node_mac), (_POD_INTERFACE, pod_mac)), mtu=mtu, namespace=namespace)
         host_end = bring_up_pod_link(node, layout, name)
         with netns.entered(namespace), Rtnetlink() as pod:
             pod_end = pod.link(_POD_INTERFACE).ifindex
@@ -167,8 +167,8 @@ def connect_pod(layout: NetworkLayout, number: int, namespace: int, mtu: int) ->
                 pod_ip = family.node_cidr[number]
                 pod.add_address(pod_end, pod_ip)
                 if family.version == 6:
-                    # The kernel would add this route of the type "local" in the background, and drop the
-                    # pod's packets until then.
+                    # The kernel delivers packets to a new IPv6 address only once the address has a route in
+                    # the table "local". It adds that route itself, but after a delay, so add it now.
                     pod.set_route(Route(ip_network(pod_ip), pod_end, kind=LOCAL, table=LOCAL_TABLE))
                 pod.set_neighbour(Neighbour(pod_end, family.gateway, node_mac))
                 # The default route.
@@ -191,14 +191,15 @@ def bring_up_pod_link(node: Rtnetlink, layout: NetworkLayout, name: str) -> int:
     if layout.family(4):
         # This lets Services and hostPorts forward between pods and loopback addresses.
         set_sysctl(f"ipv4/conf/{name}/route_localnet", 1)
+    # An empty `mac` leaves the device's MAC address unchanged.
     node.set_up(link.ifindex, mac=mac if link.mac != mac else b"")
     return link.ifindex
 
 
 def route_to_pod(node: Rtnetlink, layout: NetworkLayout, number: int, link: int) -> None:
     """Adds the routes and neighbour entries for a pod's addresses. `link` is the ifindex of its host end."""
-    # The device drops packets until the kernel has noticed its carrier. Querying the device makes the kernel
-    # notice at once.
+    # The kernel processes a device's change to "link up" asynchronously, and drops packets until then.
+    # Querying the device makes the kernel process the change at once.
     node.link(link)
     pod_mac = mac_of(layout.families[0].node_cidr[number])
     for family in layout.families:
@@ -225,7 +226,7 @@ def remove(names: KernelNames) -> None:
             if link.name.startswith((names.pod_device_prefix, names.tunnel_device)):
                 kernel.delete_link(link.name)
         for route in kernel.routes():
-            # ORCHESTRA_PROTOCOL is the routing protocol number that marks the routes of agents.
+            # ORCHESTRA_PROTOCOL is the routing protocol number on the routes that node agents add.
             if (route.protocol, route.metric) == (ORCHESTRA_PROTOCOL, names.route_metric):
                 kernel.delete_route(route)
         if versions := [version for version in (4, 6) if nftables.has_table(version, names.table)]:
@@ -244,8 +245,8 @@ def remove(names: KernelNames) -> None:
 def remove_abandoned(own_names: KernelNames) -> None:
     """Removes the pod networks that other nodes have left behind on this machine.
 
-    A node's spawner is the parent process of all its containers, so a node without a spawner has no pods. The
-    spawner is found by the node's tag.
+    Each node has a "spawner", the parent process of all its containers. If no spawner runs for the node whose
+    tag is in a gateway device's alias, that node has no pods, and its network is abandoned.
     """
     with Rtnetlink() as kernel:
         gateways = [link for link in kernel.links() if link.name.startswith(GATEWAY_DEVICE_PREFIX)]

@@ -1,9 +1,9 @@
 """Checks whether a machine can have a pod network, in which pods get addresses of their own.
 
-The agent runs these checks when it sets up the node's network. If one of them fails, pods use the machine's
-own network instead. Each check returns a message for users about the obstacle, or "" if there is none. A
-rootless agent runs as an ordinary user, and has its pod network in a separate network namespace.
-`in_pod_network` runs a function in the namespace that has the pod network.
+The node agent runs these checks when it sets up the node's network. If one of them fails, pods use the
+machine's own network instead. Each check returns a message for users about the obstacle, or "" if there is
+none. A rootless agent runs as an ordinary user. It creates a user namespace, and within that a network
+namespace for its pod network. `in_pod_network` runs a function in the namespace that has the pod network.
 
 A `NetworkLayout` has the node's InternalIP (`address`), the names of its network devices (`names`), and the
 cluster's address ranges in each IP family.
@@ -36,9 +36,10 @@ def check_agent(network_flag: str, isolation: str) -> str:
     if network_flag == HOST:
         return "the agent runs with --network=host"
     if not is_host_root() and not netns.pod_network.is_rootless:
-        # The agent could not set up its user namespace, or else the network namespace within it. Report the
-        # reason for that, or the general message NOT_ROOT if none was recorded.
-        return user_ids.agent_namespace.why_not or netns.pod_network.unavailable_reason or NOT_ROOT
+        user_namespace_error = user_ids.agent_namespace.why_not
+        network_namespace_error = netns.pod_network.unavailable_reason
+        # NOT_ROOT is a general message, for the case that neither error was recorded.
+        return user_namespace_error or network_namespace_error or NOT_ROOT
     if isolation != NAMESPACES:
         return "the agent runs pods without namespaces"
     if not nftables.find_program():
@@ -52,9 +53,9 @@ def check_address(layout: NetworkLayout) -> str:
         return ""
     if layout.address.version == 6:
         return "an ordinary user's pod network needs a node with an IPv4 address"
-    # The network namespace has no VXLAN tunnel to other machines (`tunnel_source` is None) if the node had a
-    # loopback address when the namespace was created. A restarted agent reuses the namespace while pods run
-    # in it. --stop-pods stops them when the agent exits, so that its next run can get one with a tunnel.
+    # A node with a non-loopback address needs a VXLAN tunnel to other machines. The network namespace has
+    # none (`tunnel_source` is None) if it was created while the node's address was on loopback. The agent
+    # creates a new namespace only at a start without running pods, and --stop-pods stops them when it exits.
     if not layout.address.is_loopback and netns.pod_network.tunnel_source is None:
         return "the node's address is no longer on loopback: run the agent once with --stop-pods"
     return ""
@@ -77,8 +78,8 @@ def find_overlap(layout: NetworkLayout, routes: Iterable[Route], links: Mapping[
         device = links.get(route.link, "")
         if family is None or route.protocol == ORCHESTRA_PROTOCOL or route.to.prefixlen < _PREFIX_LENGTH_MIN:
             continue
-        # Each agent has a gateway device, which holds the pods' gateway address. If another agent's device
-        # has a route that covers this node's gateway address, the two agents use the same pod CIDR.
+        # Each agent has a network device, its "gateway device", whose address is its pods' default gateway.
+        # If a route on another agent's gateway device covers this node's gateway, their pod CIDRs overlap.
         is_other_gateway = device.startswith(GATEWAY_DEVICE_PREFIX) and device != layout.names.gateway_device
         if is_other_gateway and family.gateway in route.to:
             return (

@@ -1,7 +1,7 @@
-"""Handles damaged files in the agent's data directory, for example after a power cut.
+"""Handles damaged files in the node agent's data directory, for example after a power cut.
 
 Such a file never keeps the agent from starting. The agent renames it to `*.damaged` and continues without it,
-since the master sends the node's pods and their configuration again.
+since the control plane sends the node's pods and their configuration again.
 """
 
 import contextlib
@@ -18,14 +18,15 @@ log = get_logger("agent")
 SUFFIX: Final = ".damaged"
 # The most damaged files to keep in one folder. The oldest are deleted.
 _KEPT_MAX: Final = 8
-# The entries of the data directory that are checked at start. The agent and the spawner (its container
-# runtime) create them.
+# The entries of the data directory that are checked at start. The agent and the spawner, the process that
+# starts containers, create them.
 # - `kept`: the agent's copy of its pods and their configuration.
 # - `layer-trial`: scratch space in which the spawner tests whether overlayfs works.
-# - `mount-points`: an overlayfs layer with empty /proc, /etc/hosts and so on, for images that lack them.
-# - `spawner.tag`: a random id that container processes inherit, so that they can be found without cgroups.
-# - `spawner.tag.copy`: the same id with a checksum.
-# The folder `manifests` (static pods) is not checked because users own it, nor agent.lock, which is open.
+# - `mount-points`: empty files and folders, such as /proc, that are added to images as targets for mounts.
+# - `spawner.tag`: a random number that identifies this node's containers among the machine's processes.
+# - `spawner.tag.copy`: the same number with a checksum.
+# Two entries are not checked: `manifests`, where users put static pods, and `agent.lock`, which the agent has
+# already opened.
 _FOLDERS: Final = ("images", "kept", "layer-trial", "mount-points", "pods", "spawner")
 _FILES: Final = ("spawner.log", "spawner.tag", "spawner.tag.copy")
 _SOCKETS: Final = ("spawner.sock",)

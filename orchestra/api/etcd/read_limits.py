@@ -1,8 +1,9 @@
-"""Keeps large reads through etcd's API from blocking the event loop. `kv.py` uses it.
+"""Keeps large reads through Orchestra's etcd-compatible API from blocking the event loop. `kv.py` uses it.
 
-A transaction runs without yielding, and on every Raft member if it writes. It could read the same large range
-thousands of times, which would block the event loop for seconds and exhaust the memory. So `check_reads`
-limits what a transaction reads. A single large range is allowed, and its response is encoded in a thread.
+A transaction runs without yielding. It could read the same large range thousands of times, which would block
+the event loop for seconds and exhaust the memory. A transaction that also writes would do so on all servers,
+because Raft replicates it. So `check_reads` limits what a transaction reads. A single large range is allowed,
+and its response is encoded in a thread.
 """
 
 from collections.abc import Iterator
@@ -40,8 +41,8 @@ def check_reads(txn: Txn, machine: KvStateMachine) -> None:
     keys = 0
     most_keys = 0
     for read in reads:
-        # A read at an old revision also visits each key that has been created since. So take the larger of
-        # the counts at that revision and at revision 0, which means now.
+        # Even a read at an old revision has to iterate over the keys that exist now, and skip the newer ones.
+        # So its cost is the larger of two counts: at its own revision, and at revision 0, which means now.
         count = max(
             machine.range(Range(read.key, read.range_end, revision=revision, count_only=True)).count
             for revision in {0, read.revision}

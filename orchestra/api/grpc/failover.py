@@ -1,11 +1,11 @@
 """Makes gRPC clients fail over to another master while this master is cut off from the masters' Raft group.
 
-A master that has no Raft leader, or lags far behind it, would let calls wait until they time out. So it
-refuses them at once, and ends open watches. That applies only to clients that send the metadata
-HAS_OTHER_MASTERS: a client that knows only this master is better off waiting.
+A master (control plane server) that has no Raft leader, or lags far behind it, would let calls wait until
+they time out. So it refuses them at once, and ends open watches. That applies only to clients that send the
+metadata HAS_OTHER_MASTERS: a client that knows only this master is better off waiting.
 
-An AccessGuard authenticates and authorizes the callers of a gRPC server. `master/run.py` wraps the API port's
-guard in a FailoverGuard.
+An AccessGuard authenticates and authorizes the callers of a gRPC server. `master/run.py` wraps the guard of
+the master's gRPC API in a FailoverGuard.
 """
 
 import asyncio
@@ -36,6 +36,7 @@ class FailoverGuard:
         self._guard = guard
         self._contact = contact
         self._watches: set[asyncio.Task[Any]] = set()
+        # The callbacks in `on_loss` run at the moment when this master becomes cut off.
         contact.on_loss.append(self._end_watches)
 
     @property
@@ -80,9 +81,9 @@ class FailoverGuard:
         return handle
 
     def _end_watches(self) -> None:
-        """Ends the watches with UNAVAILABLE, because they would miss the cluster's changes.
+        """Cancels the open watches, which would miss the cluster's changes.
 
-        Clients resume them at another master.
+        `end_call` makes their clients get UNAVAILABLE, so that they resume the watches at another master.
         """
         for task in tuple(self._watches):
             end_call(task)

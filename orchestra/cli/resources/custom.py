@@ -46,7 +46,7 @@ class DefinedKind(CustomKind):
                 subresources=["status"] if version.subresources.HasField("status") else [],
             )
         )
-        # The version's schema, against which `local_schemas.py` validates objects without a server.
+        # The schema against which the command line validates this version's objects without a server.
         self.props = version.schema.openAPIV3Schema
 
 
@@ -62,13 +62,13 @@ async def load_with_custom_kinds(
         aggregated: Sequence[str] = ()
         kinds = defined_kinds(loaded)
         remedy = "apply its CustomResourceDefinition first"
-        # `by_name` means that the verb needs only the objects' names, as `delete -f` does.
+        # `loaded.by_name` is True for a verb that only looks objects up by name, such as `delete -f`.
         if loaded.by_name or needed_types - {(kind.api_version, kind.kind) for kind in kinds}:
             try:
                 served = await session.custom_kinds()
-                # If a kind is in both lists, its first entry is used. Normally that is the manifests'
-                # version, which is about to be applied. With `by_name` nothing is applied, so it is the
-                # server's.
+                # If the manifests and the server both define a kind, the earlier entry in `kinds` is used. A
+                # lookup by name needs the server's definition. Other verbs need the one in the manifests,
+                # which is about to be applied.
                 kinds = [*served, *kinds] if loaded.by_name else [*kinds, *served]
             except NotSupported as error:
                 remedy = error.message
@@ -129,8 +129,8 @@ def _api_version_and_kind(manifest: dict[str, Any]) -> tuple[str, str]:
 def _unknown_type_error(found: ManifestObject, kinds: Sequence[Kind], remedy: str) -> str:
     """Returns the error for a manifest whose type is not served, with a suggestion if there is one.
 
-    `nearest` returns the most similar of some words, or None. `found.problem` locates a message at the file
-    and line of one of the manifest's fields.
+    `nearest` returns the most similar of some words, or None. `found.problem(field_path, message)` adds the
+    file name and the line number of that field to the message.
     """
     api_version, name = _api_version_and_kind(found.data)
     group = api_version.partition("/")[0]

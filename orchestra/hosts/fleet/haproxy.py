@@ -15,9 +15,9 @@ from orchestra.hosts.services.layout import AGENT
 
 
 async def ensure_haproxy(bundles: BundleBuilder, remote: RemoteHost, *, dry_run: bool = False) -> None:
-    """Gives a node Debian's newest HAProxy, if it has no suitable one or got an older one from this function.
+    """Installs Debian's newest HAProxy on a node that has no suitable one, or updates the one it installed.
 
-    `bundles` prepares the archives that are sent to hosts, and `releases` installs them there.
+    `bundles` downloads and packs the HAProxy archive, and the module `releases` unpacks it on the host.
     A cluster works without HAProxy, so a failure is only a warning. Raises: Unreachable if SSH fails.
     """
     # Only hosts with the role AGENT are nodes.
@@ -35,12 +35,14 @@ async def ensure_haproxy(bundles: BundleBuilder, remote: RemoteHost, *, dry_run:
         if dry_run:
             remote.show_note("would look for a newer HAProxy" if installed else "would get HAProxy")
             return
-        # If the download fails, `may_be_old` allows an older archive from the cache on the user's computer.
-        archive = await bundles.haproxy(remote.facts.user_arch, may_be_old=not installed)
+        # The CPU architecture of the host's programs, which may be 32-bit on a 64-bit kernel.
+        architecture = remote.facts.user_arch
+        # If the download fails, a host without an archive gets an older one from the cache on this computer.
+        archive = await bundles.haproxy(architecture, may_be_old=not installed)
         if archive.name != installed:
             remote.show_step("copying HAProxy")
             await releases.add_haproxy(remote.shell, archive)
-            # This replaces "copying HAProxy", and stays until `orchestra fleet` works on this host again.
+            # Show the host as idle again, as the command may work on other hosts before this one.
             remote.show_step("waits for its turn")
             if installed:
                 remote.show_note("has a newer HAProxy, which a running proxy takes at its next reload")

@@ -5,17 +5,18 @@ folder that it watches for changes. A folder with a Dockerfile goes to an extern
 Any other source is packed into /app without a container engine, and its Python requirements are installed
 into /app/.packages.
 
-Without a base image, the image's files are laid over the node's own file system, so the image depends on the
-node's Python and C library. Its label orchestra.dev/base (`labels.BASE`) is then "node" (`labels.NODE`). A
-`NodeTarget` (a kind of node) is a platform, a Python version and a C library. Its `python` is "" if it is
-unknown or does not matter, and NO_PYTHON for a node without Python. One image, a "variant", is built for each
-kind. If the variants differ, they are joined in an OCI index, from which each node picks its own.
+Without a base image, a container sees the node's own file system with the image's files on top of it, so the
+image depends on the node's Python and C library. Its label orchestra.dev/base (`labels.BASE`) is then "node"
+(`labels.NODE`). A `NodeTarget` (a kind of node) is a platform, a Python version and a C library. Its `python`
+is "" if it is unknown or does not matter, and NO_PYTHON for a node without Python. One image, a "variant", is
+built for each kind. If the variants differ, they are joined in an OCI index. Each entry of the index names a
+kind of node, and a node pulls the entry that matches it.
 
 An `ImageTree` is a manifest with its `blobs` (the config, then the layers), or an index with its `images`.
-Its `with_target` sets the kind of node for which an index lists it. `settings` is the `config` member of an
-image's config, which has Env, Cmd, Labels and so on. `member`, `members` and `string_map` read a value from a
-JSON object, and check its type. A `workspace` has the build's scratch folder and cache, and its `report`
-shows a line to the user.
+Its `with_target` sets the kind of node in its index entry. `settings` is the `config` member of an image's
+config, which has Env, Cmd, Labels and so on. `member`, `members` and `string_map` read a value from a JSON
+object, and check its type. A `workspace` has the build's scratch folder and cache, and its `report` shows a
+line to the user.
 """
 
 import asyncio
@@ -55,7 +56,7 @@ _APP: Final = "app"
 _PACKAGES: Final = "app/.packages"
 # The platform of an image that runs anywhere. An OCI image config must name an architecture, hence "unknown".
 _ANY_PLATFORM: Final = Platform("linux", "unknown")
-# The annotation of an index that was built for the platforms of the cluster's nodes, as the user named none.
+# This annotation on an index records that its platforms came from the cluster's nodes, not from --platform.
 _FOR_NODES: Final = {labels.BUILT_FOR: labels.NODES}
 
 
@@ -92,7 +93,7 @@ class BuildReport(NamedTuple):
     command: Sequence[str]
     # The kinds of nodes that the image was built for. Empty if it runs on any node.
     targets: Sequence[NodeTarget]
-    # After a Dockerfile build, a phrase for the image's contents, such as "what its Dockerfile says".
+    # After a Dockerfile build, the text that `orchestra push` prints in place of the base image's name.
     # Otherwise "".
     made_with: str = ""
     # The warnings about nodes that cannot run the image.
@@ -139,6 +140,7 @@ async def build_and_check(recipe: Recipe, workspace: BuildWorkspace) -> BuildRep
     contents = await _pack_source(recipe, workspace)
     binary = contents.binary
     is_script = not (contents.binary or contents.requirements or recipe.base)
+    # A plain script runs on any node, so an empty TargetCluster is enough.
     cluster = TargetCluster() if is_script else await recipe.find_cluster()
     # A command such as `python3.12 app.py` sets the version, whichever the node's python3 is.
     named = re.fullmatch(r"(?:.*/)?python(3\.\d+)", "".join(contents.command[:1]))
@@ -146,12 +148,12 @@ async def build_and_check(recipe: Recipe, workspace: BuildWorkspace) -> BuildRep
     variants = await _build_variants(recipe._replace(python=python), contents, cluster, workspace)
     is_for_nodes = not (recipe.platforms or binary)
     image = _join_variants(variants, _FOR_NODES if is_for_nodes else {})
-    # A requirement that the image may not declare: the C library of a native binary, or the version given
-    # with --python. The user is warned about nodes that seem to lack it, but they do not refuse the image.
-    also_needed = binary if recipe.base is None else None
+    # The index does not record the C library of a native binary, or the version given with --python. So a
+    # node that lacks it still tries to run the image, and the user only gets a warning about that node.
+    undeclared_needs = binary if recipe.base is None else None
     if recipe.python and not named and any(each.binds_python for each in variants):
-        also_needed = NodeTarget(_ANY_PLATFORM, recipe.python)
-    warnings = await warnings_of(image, cluster.nodes, also_needed)
+        undeclared_needs = NodeTarget(_ANY_PLATFORM, recipe.python)
+    warnings = await warnings_of(image, cluster.nodes, undeclared_needs)
     lacking = [each for each in cluster.nodes if each.target.python == NO_PYTHON]
     if lacking and contents.requirements and not (recipe.base or python or warnings):
         warnings.append(f"warning: there is no python3 on {names_of(lacking)}: install it, or use --base")
@@ -200,7 +202,8 @@ async def _build_dockerfile(file: Path, recipe: Recipe, workspace: BuildWorkspac
 
 async def _pack_source(recipe: Recipe, workspace: BuildWorkspace) -> _Contents:
     """Packs the source's files into layers, and inspects the program that the command starts."""
-    # `layer_of` needs the time at which the files were listed, for its cache of the layers' digests.
+    # `layer_of` caches a layer by its files' timestamps. It needs this time to tell whether a file was
+    # modified too recently for its timestamps to be reliable.
     began = time.time_ns()
     entries, command, requirements = await asyncio.to_thread(_list_source, recipe, workspace)
     # The paths in the image of the program, and of the script that it may run.
@@ -303,14 +306,14 @@ async def _build_variant(
     if contents.requirements:
         install_target = target._replace(python=target.python or packages.LOCAL_PYTHON)
         folder = await packages.install(contents.requirements, install_target, workspace)
-        # This has the names of the installed packages that contain native code, and what that code needs.
+        # `compiled` describes the installed packages that contain native code, and what that code needs.
         compiled = packages.compiled_packages(folder, install_target)
         if _uses_node_files(settings):
             built_for = install_target._replace(libc=compiled.libc)
             binds_python = compiled.binds_python
             if compiled.names:
-                # With --python, the node's python3 need not have that version, because the program may be run
-                # with another interpreter on the node.
+                # Nodes report only the version of their default python3. With --python, the user may mean
+                # another interpreter on the node, so the image does not demand that version of python3.
                 needed_python = install_target.python if binds_python and not recipe.python else ""
                 needs = built_for._replace(python=needed_python)
         elif compiled.binds_python and not target.python:
@@ -318,6 +321,7 @@ async def _build_variant(
                 f"compiled for Python {install_target.python}: {', '.join(compiled.names)}; "
                 "if the base has another one, name it with --python"
             )
+        # Ignore rules are meant for source folders, so they do not apply to installed packages.
         layers.append(await layer_of(entries_of(folder, _PACKAGES, ignores=False), workspace, time.time_ns()))
         variables["PATH"] = f"/{_PACKAGES}/bin:{variables.get('PATH', labels.DEFAULT_PATH)}"
         variables["PYTHONPATH"] = f"/{_PACKAGES}:{variables.get('PYTHONPATH', '')}".rstrip(":")
@@ -327,17 +331,16 @@ async def _build_variant(
         raise programs.no_command_error(recipe.source)
     layers += contents.layers
     image = image_of(_config(settings, variables, command, layers, needs), [each.blob for each in layers])
-    # This is the kind of node for which the index lists the image.
-    entry = built_for._replace(python="") if recipe.python else built_for
-    return _Variant(image.with_target(entry), effective_command, built_for, needs, binds_python)
+    index_target = built_for._replace(python="") if recipe.python else built_for
+    return _Variant(image.with_target(index_target), effective_command, built_for, needs, binds_python)
 
 
 def _join_variants(variants: Sequence[_Variant], annotations: Mapping[str, str]) -> ImageTree:
     """Returns one image that runs anywhere, or an index in which each node finds its variant.
 
-    Each variant is listed for the kind of node that it was built for, and again with only its `needs` if
-    those differ. For example, one built for Python 3.12 whose packages work with any version is also listed
-    without a version, so that a node with Python 3.13 that joins later can run it.
+    A variant gets an index entry for its `built_for`, and a second for its `needs` if that differs. For
+    example, a variant built for Python 3.12 whose packages work with any version also gets an entry without a
+    version, so that a node with Python 3.13 that joins later can run it.
     """
     if len({each.image.data for each in variants}) == 1 and not variants[0].needs:
         return variants[0].image.with_target(None)
@@ -405,8 +408,9 @@ async def _base(recipe: Recipe, node_kind: NodeTarget) -> tuple[dict[str, Any], 
     if len(diff_ids) != len(blobs):
         raise BuildError(f"the base has {len(blobs)} layers, but {len(diff_ids)} diff ids")
     if not recipe.base_is_from_masters:
-        # The label BASE gives a container access to the node's files, so nodes honor it only on images from
-        # the masters' registry. The new image goes there, so it must not inherit it from a third-party base.
+        # The label BASE gives a container access to the node's files. Nodes honor it only on images from the
+        # masters' registry, to which the new image is pushed. Without this removal, a third party's base
+        # image could get that access by setting the label.
         member(member(config, "config", dict), "Labels", dict).pop(labels.BASE, None)
     return config, list(map(BuiltLayer, map(_as_oci, blobs), diff_ids))
 

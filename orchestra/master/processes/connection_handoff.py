@@ -1,7 +1,8 @@
 """Passes accepted client connections from a master's parent process to a child process.
 
-The parent reads the first bytes of a connection to choose a child (`parent.py`). It then sends the file
-descriptor and those bytes over a Unix socket, and the child's server continues from there (`child.py`).
+A master (control plane server) can run as several processes. The parent reads the first bytes of a connection
+to choose a child (`parent.py`). It then sends the file descriptor and those bytes over a Unix socket, and the
+child's server continues from there (`child.py`).
 """
 
 import asyncio
@@ -20,16 +21,17 @@ FIRST_BYTES_MAX: Final = 256 << 10
 # How a TLS handshake and a plain HTTP/2 connection begin.
 _TLS: Final = b"\x16"
 _HTTP2: Final = b"PRI "
-# The ALPN protocol name, with its length prefix, that agents and masters offer in their TLS ClientHello.
+# Node agents and masters identify themselves by offering an additional ALPN protocol name, MACHINE_PROTOCOL.
+# This is that name as it appears in a TLS ClientHello, with a length prefix.
 _MACHINE_ALPN: Final = bytes([len(MACHINE_PROTOCOL)]) + MACHINE_PROTOCOL.encode()
 
 
 def is_from_agent_or_master(first_bytes: bytes, is_secure: bool) -> bool:
     """Returns whether a connection looks like that of a node agent or a master.
 
-    In a cluster without TLS (`is_secure` is False), the result is True for every gRPC connection. The result
-    only chooses a process, and each process authenticates every caller. So a substring search is enough, and
-    the ClientHello need not be parsed.
+    Without TLS (`is_secure` is False) there is no ALPN to tell clients apart, so any HTTP/2 connection
+    counts. The result only chooses a process, and each process authenticates every caller. So a substring
+    search is enough, and the ClientHello need not be parsed.
     """
     if first_bytes.startswith(_TLS):
         return _MACHINE_ALPN in first_bytes
@@ -50,8 +52,7 @@ async def receive(source: socket.socket, server: RpcServer) -> None:
     """Passes each connection that arrives on `source` to the server, until the parent closes the socket."""
     loop = asyncio.get_running_loop()
     readable = asyncio.Event()
-    # The engine is the underlying server. `Http2Server` can take over a connection that was accepted
-    # elsewhere.
+    # `RpcServer` wraps an HTTP/2 server, whose `adopt` serves a connection that was accepted elsewhere.
     engine = server.engine
     assert isinstance(engine, Http2Server)
     source.setblocking(False)

@@ -1,9 +1,8 @@
 """Custom resources: the behaviour that a CustomResourceDefinition gives to the objects of its kind.
 
-All custom objects share one protobuf class, `pb.custom.CustomObject`. For such an object, the function
-`kinds.kind_of` returns an `AddedKind`, which has only the kind's names. Everything else (schema,
-subresources, columns, conversion) is in a `CustomDefinition`, which has a `CustomVersion` for each API
-version. Each API server keeps the definitions in its `Registry`, the table of the kinds that it serves.
+All custom objects share one protobuf class, `pb.custom.CustomObject`. The schema, subresources, printer
+columns and conversion of a custom kind are in its `CustomDefinition`, which has a `CustomVersion` for each
+API version. Each API server keeps the definitions in its `Registry`, the table of the kinds that it serves.
 
 Start reading at `definition.py` and `version.py`. The package does no I/O: `orchestra.store.objects.custom`
 reads and writes the objects, and calls conversion webhooks.

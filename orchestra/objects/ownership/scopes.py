@@ -5,9 +5,10 @@ subresource and time. A write cannot own the fields that its subresource ignores
 to `status`; Kubernetes calls these the reset fields. The store builds a scope for each write, and passes it
 to `recording.py`, which updates the object's metadata.managedFields.
 
-`Entries` are those managedFields in parsed form, and a `FieldSet` is a set of field paths. `outside` returns
-the paths that are not at or below any of some given paths, and `inside` those that are. A `Layout` is a merge
-schema: it says which lists and maps are atomic, and by which keys the items of other lists are identified.
+`Entries` are those managedFields in parsed form, and a `FieldSet` is a set of field paths.
+`field_sets.outside(a, b)` returns the paths of `a` that are not at or below a path of `b`, and `inside(a, b)`
+returns the rest of `a`. A `Layout` is a merge schema: it says which lists and maps are atomic, and by which
+keys the items of other lists are identified.
 """
 
 from collections.abc import Callable
@@ -121,8 +122,9 @@ class WriteScope(NamedTuple):
     seconds: int
     # Returns the kind's form for an apiVersion, or None if that version is not served.
     form_of: Callable[[str], VersionForm | None]
-    # False if the write ignores changes to the metadata. That is the case for a write to a subresource other
-    # than `scale` through Orchestra's gRPC API. For a write through the REST API it is always True.
+    # False if the write ignores changes to the metadata. Besides Kubernetes' REST API, Orchestra has a gRPC
+    # API. Its writes to a built-in kind's subresource other than `scale` ignore them, as do such writes by
+    # controllers. REST requests never do.
     writes_metadata: bool = True
 
     def without_ignored(self, fields: FieldSet) -> FieldSet:
@@ -130,8 +132,9 @@ class WriteScope(NamedTuple):
         if not self.writes_metadata:
             fields = field_sets.outside(fields, _METADATA)
         if self.subresource in _STORED_FIELDS:
-            # kube-apiserver records every field that such a request changes, even those that it does not
-            # store. A write through the REST API does the same. One through gRPC owns only the stored fields.
+            # In kube-apiserver, the manager comes to own every field that its request changes, even one that
+            # the subresource does not store. REST requests, for which `writes_metadata` is True, copy that
+            # behavior. Other writes own only the fields that are stored.
             return (
                 fields
                 if self.writes_metadata

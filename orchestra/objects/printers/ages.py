@@ -1,6 +1,6 @@
 """Formats ages and durations as kubectl does, for the AGE column of `get` and for other command output.
 
-A value has two units while the larger unit's number is small (`2m1s`), and one unit afterwards (`12m`).
+A duration is printed with one or two units. For example, seconds are left out from 10 minutes on.
 """
 
 from orchestra.base.units import NS_PER_SECOND

@@ -69,7 +69,7 @@ class SecretStrategy(Strategy[core.Secret]):
         if new.type != old.type:
             errors.immutable("type", new.type)
         # If `old` has `immutable: true`, this rejects a change of `data`.
-        check_immutable(errors, new, old, {"data": new.data != old.data})
+        check_immutable(errors, new, old, changed={"data": new.data != old.data})
 
     def warnings(self, obj: core.Secret) -> Iterator[Violation]:
         if obj.type != _TLS:
@@ -82,10 +82,11 @@ class SecretStrategy(Strategy[core.Secret]):
             for name in _REQUIRED_KEYS[_TLS]
         )
         if problem := key_pair_problem(chain, key):
-            # `problem` is worded like an error of Go's crypto/tls. These words mark a bad certificate.
+            # `problem` imitates an error of Go's crypto/tls. Only its text tells whether the certificate or
+            # the key is at fault.
             is_certificate = "certificate input" in problem or problem.startswith("x509")
-            # The warning is printed without its path, as in Kubernetes. The command line uses the path to
-            # find the line in the manifest.
+            # As in Kubernetes, the warning's text omits the field path. The command line still needs the
+            # path, to find the line in the manifest.
             yield WarningWithoutPath("data[tls.crt]" if is_certificate else "data[tls.key]", problem)
 
     def table_row(self, obj: core.Secret, now_ns: int) -> list[str]:
@@ -125,7 +126,7 @@ def _validate_required_keys(errors: FieldErrors, secret: core.Secret) -> None:
 
 def _is_json_object_or_null(value: bytes) -> bool:
     try:
-        # `large_json` is like `json`, but in a worker thread it does not hold the GIL for a whole document.
+        # This is like `json.loads`, but a worker thread that parses a large value lets other threads run.
         return isinstance(large_json.loads(value), dict | None)
     except (ValueError, RecursionError):
         return False

@@ -1,8 +1,8 @@
-"""The front proxy certificates of Kubernetes' aggregation layer, for `access/keyring/master_keys.py`.
+"""Creates the front proxy certificates of Kubernetes' aggregation layer.
 
-A master passes requests on to aggregated API servers, and names the caller in HTTP headers. The server trusts
-those headers only from a client with a front proxy certificate. These certificates have their own certificate
-authority (CA), so that no user's certificate is accepted as the proxy's.
+A master (control plane server) passes requests on to aggregated API servers, and names the caller in HTTP
+headers. Such a server trusts those headers only from a client with a front proxy certificate. These
+certificates have their own certificate authority (CA), so that no user's certificate is accepted as one.
 
 That CA's key is derived from `cluster_key`, the private key of the cluster's CA. So nothing extra is stored,
 and both CAs are rotated and restored together. Private keys are P-256 keys in PEM.

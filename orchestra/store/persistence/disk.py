@@ -1,7 +1,7 @@
 """`Disk`, the file operations that the store's Raft log and snapshots need, and its real implementation.
 
-It is a protocol so that tests can simulate crashes and failing disks. The node agent and the command line use
-`replace_file` too. All operations block, so asynchronous callers run them in a thread. They raise OSError.
+It is a protocol so that tests can simulate crashes and failing disks. All operations block, so asynchronous
+callers run them in a thread. They raise OSError.
 The module `portability` has the system calls and flags that differ between Linux, macOS and Windows.
 """
 

@@ -1,11 +1,13 @@
 """Starts slirp4netns, which connects an ordinary user's (rootless) pod network to the machine's network.
 
 That pod network is in its own network namespace. slirp4netns reads its packets from a tap device, and relays
-them through ordinary sockets of the user. `namespace_holder.py` calls `start`, and again if slirp4netns dies.
+them through ordinary sockets of the user. `namespace_holder.py` calls `start`, and repeats the call whenever
+slirp4netns dies.
 
-The namespace's loopback device stays down, so packets to 127.x.y.z follow the default route to slirp4netns,
-which delivers them to the machine's own loopback. Pods need this for a Service whose endpoint listens there,
-such as the API server. The node's nftables rules keep pods from connecting to such addresses directly.
+A Service may have an endpoint on the machine's loopback, such as a local API server. To reach it, the
+namespace's own `lo` device is left down. Packets to 127.x.y.z then follow the default route to slirp4netns,
+which delivers them to the machine's loopback. The node's nftables rules keep pods from connecting to such
+addresses other than through a Service.
 
 With `with_tunnel`, other machines reach the pods through the VXLAN tunnel that connects the nodes.
 slirp4netns then forwards the tunnel's UDP port into the namespace.
@@ -41,7 +43,8 @@ ADDRESS = _SUBNET[100]
 _MTU = 65520
 _TUNNEL_MTU = 1500
 _START_TIMEOUT_SECONDS: Final = 30.0
-# slirp4netns translates the addresses of its subnet to the machine's 127.0.0.1, which pods must not reach.
+# slirp4netns relays a packet for its router's address to the machine's 127.0.0.1. These rules drop the pods'
+# packets to the whole subnet, so that pods cannot reach the machine's loopback in that way.
 _BLOCK_SUBNET_RULES: Final = f"""table ip orchestra-uplink {{
     chain forwarded {{ type filter hook forward priority 0; ip daddr {_SUBNET} drop; }}
 }}"""

@@ -1,9 +1,8 @@
 """Holds the TCP connections that a proxy has accepted for a Service that is scaled to zero.
 
 Such a Service is *asleep*, and *waking* it means asking the control plane to scale its workload up. Two
-proxies use this module: the node daemon's userspace Service proxy (the fallback for its nftables rules), and
-the HTTP ingress proxy. Each has one `HeldConnections`, and one `ConnectionGate` for each port of a Service
-that can sleep.
+proxies of the node agent use this module: the userspace proxy for Service ports, and the HTTP proxy for
+Ingresses. Each has one `HeldConnections`, and one `ConnectionGate` for each port of a Service that can sleep.
 
 Nothing is read from a held connection, so its bytes wait in the kernel's buffer and at its client.
 """
@@ -87,8 +86,8 @@ class HeldConnections:
     def _make_room(self, service: str) -> bool:
         """Returns whether one more connection fits. At a limit, it first evicts half-closed connections.
 
-        A client that has closed its direction has probably given up. But TCP cannot distinguish it from a
-        client that still awaits its response, so it is evicted only when the room is needed.
+        A client that has sent a FIN has probably given up. But it may also have only finished sending, and
+        still await its response, so it is evicted only when the room is needed.
         """
         if self._counts[service] >= HELD_PER_SERVICE_MAX:
             candidates = {
@@ -118,14 +117,14 @@ class ConnectionGate:
     A gate goes through four states, in this order. `is_asleep` implies `is_shut`, which implies `holds`.
 
     1. `is_asleep`: the port has no endpoint, and a new connection wakes the Service.
-    2. `is_shut`: there are endpoints, but they still refuse connections, because a pod without a readiness
-       probe is ready before it listens. The gate probes them, and calls `opened` when one no longer refuses,
-       or after `hold_s`. This state is skipped if no connection is held.
-    3. `holds`: the gate waits for the proxy to call `release`. The ingress proxy, for example, first has to
-       add the new endpoints to HAProxy.
+    2. `is_shut`: there are endpoints, but they may still refuse connections: Kubernetes marks a pod without a
+       readiness probe as ready as soon as it runs. The gate tries to connect to them, and calls `opened` when
+       one no longer refuses, or after `hold_s`. This state is skipped if no connection is held.
+    3. `holds`: the gate waits for the proxy to call `release`, which the proxy does once it is configured to
+       forward connections to the new endpoints.
     4. Open: connections bypass the gate.
 
-    `waits_for_half_closed` means that a client which has closed its direction may still want a response.
+    With `waits_for_half_closed`, a client that has sent a FIN stays held, as it may still want a response.
     """
 
     def __init__(
@@ -153,7 +152,7 @@ class ConnectionGate:
     ) -> None:
         """Applies the port's current state.
 
-        `sources` are the IP addresses from which the proxy connects. The gate's probes use them too.
+        `sources` are the local IP addresses that the gate binds to when it tries to connect to an endpoint.
         """
         self.is_asleep = is_asleep
         self._endpoints = endpoints
@@ -210,7 +209,7 @@ class ConnectionGate:
     async def _open_when_listening(self) -> None:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self._held.hold_s):
-                # With no connection left to hold, the empty list of endpoints ends the probing.
+                # This calls the lambda before each attempt to connect, and returns if its result is empty.
                 await until_listening(lambda: self._endpoints if self.waiting else (), self._sources)
         self.is_shut = False
         self._probe_task = None

@@ -1,9 +1,11 @@
 """The input of a pod's state machine (`machine.py`). These are internal events, not Kubernetes Event objects.
 
-Most are sent by the pod's worker, the task of the node agent that carries out the machine's instructions, to
-report their outcomes. An event about a container has the container's name and its `run`. A run is one start
-of a container: the first is number 1, and each restart is the next. The machine ignores events about earlier
-runs. Points in time are in nanoseconds since the epoch, unless their names mention the monotonic clock.
+The state machine does no I/O. It emits instructions, such as to start a container, which an asyncio task of
+the node agent (the pod's *worker*) carries out. Most events report the outcome of such an instruction.
+
+An event about a container has the container's name and its `run`. A run is one start of a container: the
+first is number 1, and each restart is the next. The state machine ignores events about earlier runs. Points
+in time are in nanoseconds since the epoch, unless their names mention the monotonic clock.
 
 To *open* the pod's sandbox is to create it, as CRI's RunPodSandbox does, and to set up the pod's volumes.
 """
@@ -14,14 +16,14 @@ from typing import TypeAlias
 from orchestra.base.records import dataclass
 from orchestra_agent.pod_model.lifecycle.plans import ContainerPlan, ProbeType
 
-# The reason of a PodFailed when the node evicts the pod, or rejects it under pressure.
+# The reason of a PodFailed when the node evicts the pod, or rejects a new pod because of resource pressure.
 EVICTED = "Evicted"
 # The prefix of a PodFailed's message if the node has not admitted the pod.
 REJECTED = "Pod was rejected: "
 # The reason of a StartFailed when the node cannot provide the environment variables or volumes of a
 # container.
 CONFIG_ERROR = "CreateContainerConfigError"
-# The reason of a StartFailed when the pod has ended, or the container's image has changed, during a pull.
+# The reason of a StartFailed when an image pull was given up: the pod has ended, or now names another image.
 PULL_ABANDONED = "PullAbandoned"
 
 
@@ -41,7 +43,7 @@ class Timer(Enum):
     DRAIN = "drain"
     # The pod's activeDeadlineSeconds.
     DEADLINE = "deadline"
-    # The delay before the pod retries opening its sandbox, or restarts all its containers.
+    # The delay before opening the sandbox is retried, or before a RestartAllContainers rule restarts the pod.
     POD_BACKOFF = "pod-backoff"
 
 
@@ -63,8 +65,8 @@ class SandboxFailed:
     """The sandbox could not be opened."""
 
     message: str
-    # Whether the cause is a volume that is not ready. The same attempt to open the sandbox then goes on as
-    # soon as the volume is ready, so the machine need not schedule a retry.
+    # Whether the cause is a volume that is not ready. The worker then keeps waiting for the volume and
+    # finishes opening the sandbox by itself, so the state machine schedules no retry.
     waits_for_volume: bool = False
 
 
@@ -195,13 +197,13 @@ class PodDeleted:
     """
 
     grace_ns: int
-    # Whether to stop without draining, because no master is going to confirm it.
+    # Whether to skip draining because no confirmation can come, as when no master is connected.
     skip_drain: bool = False
-    # Whether the pod's status in the API says Ready. That status can lag behind the state machine, and nodes
-    # route by it, so the pod then needs draining even if its containers have just stopped being ready.
+    # Whether the pod's status in the API says Ready. Nodes route connections by that status, which can lag
+    # behind. So such a pod is drained even if the state machine already considers it not ready.
     is_ready_in_api: bool = False
-    # The time to add to the default limit on waiting for that confirmation. The master sets it in a large
-    # cluster, where it takes longer to remove the pod from its Services on all nodes.
+    # Draining times out after 3 seconds plus this time. The master sets it in a large cluster, where it takes
+    # longer to remove the pod from its Services on all nodes.
     extra_drain_ns: int = 0
 
 

@@ -1,9 +1,9 @@
 """The token controller: fills Secrets of the type `kubernetes.io/service-account-token`.
 
 Each such Secret names a ServiceAccount in the annotation `kubernetes.io/service-account.name` (ACCOUNT_NAME).
-It gets a token that is valid as long as both the Secret and the ServiceAccount exist, the ServiceAccount's
-uid in the annotation ACCOUNT_UID, and the cluster's CA certificates. A Secret stays unchanged if it holds a
-token that Orchestra has not issued, or if its ServiceAccount does not exist yet.
+The controller adds three things to it: a token, the cluster's CA certificates, and the ServiceAccount's uid
+in the annotation ACCOUNT_UID. The token is valid as long as both objects exist. A Secret stays unchanged if
+it holds a token that Orchestra has not issued, or if its ServiceAccount does not exist yet.
 """
 
 from typing import Final
@@ -20,8 +20,8 @@ from orchestra.pb import core
 from orchestra.security.pki.service_account_tokens import unverified_secret_binding
 from orchestra.store.informer import latest
 
-# Releases up to 0.5.0 stored the signing key's id and the Secret's uid in this annotation. The controller
-# removes it, because Terraform reported it as drift.
+# An obsolete annotation that Orchestra 0.5.0 and earlier added to token Secrets. The controller removes it,
+# because Terraform reports it as a difference from the user's configuration.
 _FORMER_ANNOTATION: Final = "orchestra.dev/token"
 # The index of token Secrets by `NAMESPACE/NAME` of their ServiceAccount.
 _BY_ACCOUNT: Final = "token-account"
@@ -88,15 +88,15 @@ class TokenSecretsReconciler:
         metadata = secret.metadata
         annotations = secret.metadata.annotations
         token = secret.data.get(service_account_files.TOKEN, b"")
-        # (the signing key's id, the Secret's uid), as the token states them; its signature is not checked.
-        # None if the token is malformed, has another issuer, or is bound to no Secret.
-        claimed = unverified_secret_binding(token)
-        if token and claimed is None:
+        # Reads (the signing key's id, the Secret's uid) from the token, without checking its signature. The
+        # result is None if the token is malformed, has another issuer, or is bound to no Secret.
+        key_id_and_uid = unverified_secret_binding(token)
+        if token and key_id_and_uid is None:
             return DONE
         # With a stale cache, an existing ServiceAccount could look deleted.
         await self._accounts.wait_revision(int(metadata.resourceVersion))
         account = self._accounts.get(key[0], annotations.get(ACCOUNT_NAME, ""))
-        is_issued_for_secret = claimed is not None and claimed[1] == metadata.uid
+        is_issued_for_secret = key_id_and_uid is not None and key_id_and_uid[1] == metadata.uid
         if is_issued_for_secret and (account is None or account.metadata.uid != annotations.get(ACCOUNT_UID)):
             # `unchanged` deletes the Secret only if it has not been modified since it was read. `unless_gone`
             # ignores NotFound and a failed precondition.

@@ -5,9 +5,11 @@
 the caches show its own writes, like Kubernetes' controller expectations.
 
 The context also carries state that is only in the memory of the leader (the control plane server that runs
-the controllers). Each node's agent, the counterpart of the kubelet, keeps a gRPC stream open to the leader.
-The server of those streams fills `liveness` (which agents are connected) and `pod_loads` (CPU and memory
-usage for autoscalers). The pod informer feeds `selector_index` (which selectors match which pods) and
-`pod_bursts` (detects mass changes of pods, as in a large rollout, so that controllers write status less
-often).
+the controllers):
+
+- `liveness`: which node agents (the counterparts of kubelets) are connected to the leader.
+- `pod_loads`: the CPU and memory usage of pods, which the node agents report, for autoscalers.
+- `selector_index`: which label selectors match which pods.
+- `pod_bursts`: detects periods in which very many pods change, such as a large rollout. Controllers then
+  write the status of workloads less often.
 """

@@ -1,10 +1,13 @@
 """The scale-to-zero controller: scales idle workloads to zero replicas, and back up for a connection.
 
-A workload opts in with the annotation SLEEP_AFTER, whose value is an idle time such as "10m". It *sleeps*
-while it is scaled to zero, and *wakes* when it gets back its replicas, whose number the annotation ASLEEP
-keeps. Before it sleeps, a *survey* asks all nodes how long its Services have been idle, and its endpoints are
-*withdrawn*: marked as not ready, so that the nodes make new connections wait. A workload is *settled* while
-all its replicas are available and no rollout is in progress.
+Kubernetes has no such feature. A workload opts in with the annotation SLEEP_AFTER, whose value is an idle
+time such as "10m". It *sleeps* while it is scaled to zero, with its former number of replicas saved in the
+annotation ASLEEP. It *wakes* when that number is restored.
+
+Before it sleeps, a *survey* asks all nodes how long its Services have been idle, and its endpoints are
+*withdrawn*: marked as not ready. The agent on each node then holds new connections to those Services open
+until a pod is ready again. A workload is *settled* while all its replicas are available and no rollout is in
+progress.
 
 This module collects the state of a workload, lets `plans.plan` decide, and carries out the decision. The
 controller manager imports it and calls `run` when the first workload opts in.
@@ -80,9 +83,10 @@ async def run(
     """Runs the controller and its surveys until cancelled."""
     reconciler = ScaleToZeroReconciler(context, scale_to_zero_index, service_use)
     try:
-        async with Supervisor("sleep", rng=context.objects.rng) as tasks:
+        async with Supervisor(name="sleep", rng=context.objects.rng) as tasks:
             tasks.start("surveys", reconciler.surveys.run)
-            tasks.start("controller", Controller("sleep", reconciler, context.settings.workers).run)
+            controller = Controller(name="sleep", reconciler=reconciler, workers=context.settings.workers)
+            tasks.start("controller", controller.run)
             await tasks.wait_for_failure()
     finally:
         for unsubscribe in reconciler.unsubscribers:
@@ -95,12 +99,13 @@ class ScaleToZeroReconciler:
     def __init__(
         self, context: ControllerContext, scale_to_zero_index: ScaleToZeroIndex, service_use: ServiceUse
     ) -> None:
-        # The index adds a workload's uid to this queue when the workload or the set of its Services changes,
-        # and when a node or the API server reports a connection to it.
-        self.queue = scale_to_zero_index.queue
-        # The index has an entry for each workload that has opted in, with the Services that select its pod
-        # template. `selected_by(service)` returns the entries of the workloads that a Service selects.
+        # The index has an entry for each workload that has opted in. The entry lists the Services whose
+        # selectors match the workload's pod template. `selected_by(service)` is the reverse lookup.
         self._scale_to_zero_index = scale_to_zero_index
+        # The index adds a workload's uid to this queue when the workload or the set of its Services changes,
+        # and when a node or the API server reports a client's connection to the workload.
+        self.queue = scale_to_zero_index.queue
+        # Knows which requests the API server is currently proxying to workloads and Services.
         self._service_use = service_use
         self._objects = context.objects
         self._clock = context.clock
@@ -185,9 +190,9 @@ class ScaleToZeroReconciler:
             ):
                 if entry.are_endpoints_withdrawn:
                     self.queue.add(entry.workload.metadata.uid)
-        # A Service that selects some of a workload's pods, but not its template, keeps the workload awake.
-        # `_scale_to_zero_index` does not list such a Service for the workload, so the Service is noticed
-        # here, when one of its slices is created or deleted.
+        # A Service may select a workload's pods by a label that the pod template lacks. Such a Service could
+        # not wake the workload, so the workload must stay awake. The index does not track those Services. So
+        # when a slice is created or deleted, reconcile the workloads of all its pods.
         if old is None or new is None:
             for endpoint in changed.endpoints:
                 pod = self._pods.get(changed.metadata.namespace, endpoint.targetRef.name)
@@ -219,8 +224,9 @@ class ScaleToZeroReconciler:
             # `has_pending_use` marks a reported connection or request that has not been handled yet. For a
             # sleeping workload it stays set, so that a delayed or failed wake is retried.
             entry.has_pending_use = False
-        # `idle_surveys` counts the consecutive surveys that have found the workload idle.
-        self._scale_to_zero_index.set_endpoints_withdrawn(entry, plan.state.idle_surveys > 0)
+        # The endpoints are withdrawn as soon as one survey has found the workload idle.
+        was_found_idle = plan.state.idle_surveys > 0
+        self._scale_to_zero_index.set_endpoints_withdrawn(entry, was_found_idle)
         if plan.obstacle and plan.obstacle != tracked.obstacle:
             self._recorder.record(workload, "Warning", "CannotSleep", f"It stays awake: {plan.obstacle}")
         tracked.obstacle = plan.obstacle
@@ -303,11 +309,11 @@ class ScaleToZeroReconciler:
             webhooks=self._blocking_webhooks(entry),
             old_nodes=tuple(self._old_nodes),
             is_settled=is_settled,
-            # An open request is one that a master is proxying to one of the workload's pods or Services.
+            # A request is open while the API server proxies it to one of the workload's pods or Services.
             is_used=entry.has_pending_use or any(map(self._service_use.has_open_request, (uid, *services))),
             has_pods=bool(pods),
-            # Whether its pods may still be listed as ready endpoints. The EndpointSlices are updated some
-            # time after `are_endpoints_withdrawn` is set.
+            # `is_listed` becomes False once the EndpointSlices show the withdrawal of the endpoints, which is
+            # some time after `are_endpoints_withdrawn` is set.
             is_listed=not entry.are_endpoints_withdrawn or _has_ready_endpoint(slices, pods),
             survey_result=self.surveys.take_result(uid),
         )
@@ -315,8 +321,8 @@ class ScaleToZeroReconciler:
     async def _scale(self, workload: ScalableObject, change: Callable[[ScalableObject], bool]) -> None:
         """Applies a change of the replicas to the stored workload.
 
-        The field manager of spec.replicas stays the same. Otherwise its next server-side apply would
-        conflict.
+        `keeps_managers` leaves metadata.managedFields unchanged. If this controller became the manager of
+        spec.replicas, the user's next server-side apply of that field would get a conflict.
         """
         metadata = workload.metadata
         options = WriteOptions(keeps_managers=True)

@@ -31,8 +31,9 @@ from orchestra.store.events import Recorder
 class PodBackoff:
     """The back-off states of all workloads of one kind.
 
-    A new leader restores a state from the owner's status condition with the reason BackOff. A change of the
-    owner's pod template resets its state. `desired_replicas` returns how many pods an owner should have.
+    Unlike in Kubernetes, a workload that backs off gets a status condition with the reason BackOff. A new
+    leader restores the state from that condition. A change of the owner's pod template resets its state.
+    `desired_replicas` returns how many pods an owner should have.
 
     `dependents.owners` is the informer of the workloads, and `dependents.cache` is that of their pods.
     """
@@ -79,7 +80,7 @@ class PodBackoff:
         return state
 
     def set_held(self, owner: WorkloadObject, count: int) -> None:
-        """Sets how many replacements are held. The controller passes a lower count after a scale-down."""
+        """Sets how many replacement pods wait for the back-off to end. A scale-down can lower that number."""
         state = self._states.get(owner.metadata.uid)
         if state is not None and state.held != count:
             self._states[owner.metadata.uid] = replace(state, held=count)
@@ -119,8 +120,7 @@ class PodBackoff:
             self._states[new.metadata.uid] = NO_BACKOFF
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        # An informer is falsy while it has no objects.
-        if not (self._dependents.owners or self._deleting):
+        if len(self._dependents.owners) == 0 and not self._deleting:
             return
         if old is None or not is_active(old) or (new is not None and is_active(new)):
             return
@@ -143,6 +143,6 @@ class PodBackoff:
             before, self._desired_replicas(owner), cause, self._clock.monotonic_ns()
         )
         self._states[owner.metadata.uid] = after
-        # `round` counts the waits that have begun.
+        # Each new back-off delay (1 s, 2 s, 4 s and so on) increments `round`.
         if after.round > before.round:
             self._recorder.record(owner, "Warning", backoff.REASON, backoff.message_of(after.cause))

@@ -29,7 +29,7 @@ from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import apps, core
 from orchestra.store.events import Recorder
 
-# More concurrent creates would delay the bindings and the status updates of the pods that already exist.
+# More concurrent creates would delay the scheduling and the status updates of the pods that already exist.
 CONCURRENT_CREATES_MAX = 32
 
 
@@ -49,9 +49,9 @@ class PodChanges:
 class PodControl:
     """Performs the pod actions of the workloads of one kind.
 
-    `backoff` delays the replacement of pods that end soon after their creation, and must not count the pods
-    that the controller deletes itself. It is None for Jobs and DaemonSets, which count failed pods in their
-    own way.
+    `backoff` delays the replacement of pods that end soon after their creation. This class tells it which
+    pods the controller deletes, so that it does not take those for failures. It is None for Jobs and
+    DaemonSets, whose controllers have their own back-off.
 
     Source: Kubernetes' pkg/controller/controller_utils.go (RealPodControl).
     """
@@ -74,10 +74,11 @@ class PodControl:
     async def apply(self, owner: WorkloadObject, actions: PodActions) -> PodChanges:
         """Performs the actions, and returns what was done.
 
-        In `actions`, `ownership` has the pods to adopt and to release, `delete` has active pods, `remove` has
-        finished pods, and `reset_ready` has pods whose Ready condition is dated in the future. An error of a
-        create or a delete is returned in the result, so that the caller can write the status before it raises
-        the error.
+        `actions.ownership` lists the pods to adopt and to release. `actions.delete` lists unfinished pods to
+        delete gracefully, and `actions.remove` lists finished pods to delete at once.
+
+        An error of a create or a delete is returned in the result, so that the caller can write the status
+        before it raises the error.
 
         Raises: Conflict when a pod cannot be adopted.
         """
@@ -97,14 +98,15 @@ class PodControl:
         key = key_of(owner)
         start = 0
         size = 1
-        # `series(pod)` returns a factory that creates copies of that pod, and shares the work of admission
-        # between them. For N identical pods, `pods` has the same object N times, so the key is its id().
-        series = {id(pod): self._objects.series(pod) for pod in {id(pod): pod for pod in pods}.values()}
+        # For N identical pods, `pods` has the same Python object N times.
+        templates = {id(pod): pod for pod in pods}
+        # `series(pod)` returns a factory, whose `create()` creates one pod from that template in the cluster.
+        factories = {pod_id: self._objects.series(pod) for pod_id, pod in templates.items()}
 
         async def create(pod: core.Pod) -> core.Pod:
             # Let other tasks run if this iteration of the event loop has used up its time.
             await yield_if_due()
-            created = await series[id(pod)].create()
+            created = await factories[id(pod)].create()
             # The next reconcile waits until the cache has this pod.
             self._writes.expect(key, created)
             return created

@@ -2,7 +2,7 @@
 
 A default must have no unknown fields, and must satisfy its own schema and CEL rules. A `node` is the compiled
 schema of a value. An "embedded resource" is a value with `x-kubernetes-embedded-resource`. The `budget`
-limits the work of one validation, in steps. A "fault" is a validation error that is not yet formatted.
+limits CPU time, in steps of about a microsecond. A "fault" is a validation error that is not yet formatted.
 
 A `Validator` checks a value against its schema, and a `RuleRunner` evaluates the CEL rules. Each takes a
 `ChangeDetector`, which compares a value with its old value and caches the results.
@@ -24,7 +24,8 @@ from orchestra.objects.schemas.values import normalized
 from orchestra.objects.schemas.work_limit import ValidationBudget
 from orchestra.objects.validation.violations import FieldErrors
 
-# The start of the field path of each error in a default. A path is a pair (parent path or None, last key).
+# The field path `default`, as the linked list (parent's path, last key) that validation and pruning take as
+# their starting point. None is the empty path. The type `Path`, in contrast, is a flat tuple of keys.
 _DEFAULT_PATH = (None, "default")
 
 
@@ -37,8 +38,8 @@ def check_defaults(
     from that resource. Otherwise it is empty.
     """
     if node.default is not None:
-        # The estimated cost of checking this default. `default_weight` is about its number of JSON values.
-        budget.spend(20 + 4 * node.default_weight)
+        # A rough cost of the checks below. `default_weight` approximates the default's size in JSON values.
+        budget.spend(steps=20 + 4 * node.default_weight)
         errors_before = len(errors.violations)
         if metadata_path:
             _check_metadata_default(errors, node.default, f"{path}.default", metadata_path)
@@ -46,7 +47,7 @@ def check_defaults(
             _check_no_unknown_fields(errors, node, path)
         if len(errors.violations) == errors_before:
             errors.extend(path, _validate_default(node, budget))
-    # `has_defaults` is only about the node's descendants.
+    # `has_defaults` tells whether any descendant of the node has a default.
     if not node.has_defaults:
         return
     if node.items is not None:
@@ -112,6 +113,6 @@ def _validate_default(node: SchemaNode, budget: ValidationBudget) -> list[Violat
     # The old value is first the default itself, and then missing, as in a create.
     for old in (node.default, ABSENT):
         runner.run(node, node.default, _DEFAULT_PATH, old)
-    # `ratcheted` has the rule failures that an update would only warn about, because the value is unchanged
-    # (Kubernetes' validation ratcheting). In a default they are errors too.
+    # If a rule fails for a value that equals its old value, the runner puts the failure in `ratcheted`, since
+    # Kubernetes tolerates it in an update (validation ratcheting). A default must not have those either.
     return violations_of((*runner.faults, *runner.ratcheted))

@@ -1,9 +1,9 @@
 """The user namespace of a pod with `hostUsers: false`, whose root is an ordinary user of the node.
 
-It owns the pod's other namespaces, so the pod's capabilities apply there and nowhere else. A container's
-process builds its root file system with the node's privileges (see `idmapped_rootfs`), and enters the user
-namespace last. The kernel then locks those mounts: the container can add its own, but cannot unmount these to
-see what is below them. "The spawner" is the parent process of all containers, and "the agent" is the node's
+It owns the pod's other namespaces, so the pod's capabilities apply there and nowhere else. A container's root
+file system is built by a process that is still root on the node, and that enters the user namespace only
+afterwards. The kernel then locks those mounts: the container can add its own, but cannot unmount these to see
+what is below them. "The spawner" is the parent process of all containers, and "the agent" is the node's
 daemon, like the kubelet.
 
 Source: user_namespaces(7).
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 
 class UserNamespace(Serializable):
-    """One pod's user namespace. Being `Serializable`, its attributes survive an upgrade of the spawner."""
+    """One pod's user namespace. It is `Serializable`, so that an upgraded spawner can take it over."""
 
     # The attribute `first_id` is serialized under the key "first", which is its name in earlier releases.
     STATE_FIELDS: ClassVar = {"first_id": "first"}
@@ -108,10 +108,11 @@ class UserNamespace(Serializable):
     ) -> None:
         """Moves this process into the namespace, and makes the pod own its standard streams. Raises: OSError.
 
-        has_made_root: this process has built the container's root file system. A container's PID 1 cannot
-            build its own, because it is forked without the node's privileges. So a second process builds it,
-            with a socket to PID 1 in `config["hand_over_fd"]`. In that second process, this method sends the
-            mount namespace through the socket, and exits instead of returning.
+        has_made_root: this process has just built the container's root file system.
+
+        A container's PID 1 is forked inside the user namespace, so it lacks the privileges to build that file
+        system. Another process builds it, and has a socket to PID 1 in `config["hand_over_fd"]`. In that
+        process, this method sends the mount namespace to PID 1, and exits instead of returning.
         """
         for fd in streams:
             if os.isatty(fd):
@@ -119,7 +120,7 @@ class UserNamespace(Serializable):
             elif not stat.S_ISCHR(os.fstat(fd).st_mode):
                 os.fchown(fd, self.first_id, self.first_id)
         self.become_root()
-        # `cgroup_view` is (the mounts at /sys/fs/cgroup, whether the container gets a cgroup namespace).
+        # The first item of `cgroup_view` describes the container's mounts at /sys/fs/cgroup.
         _, has_cgroup_namespace = config["cgroup_view"]
         if has_cgroup_namespace:
             syscalls.unshare(syscalls.CLONE_NEWCGROUP)
@@ -132,10 +133,10 @@ class UserNamespace(Serializable):
 def fork_pid_1(fork: Callable[[], int], enter: Callable[[], None], run: Callable[[], None]) -> int:
     """Starts PID 1 of a new PID namespace that a user namespace owns, and returns its pid. Raises: OSError.
 
-    Only a process in the user namespace can create such a PID namespace. So `fork` creates a helper, which
-    calls `enter`, forks PID 1 and exits. The kernel then reparents PID 1 to the spawner, a child subreaper.
-    Only after that does PID 1 call `run`. Otherwise the helper's exit would trigger PID 1's parent-death
-    signal, which is meant for the spawner's death.
+    Only a process in the user namespace can create such a PID namespace. So `fork` creates a helper process,
+    which calls `enter` to join the user namespace, forks PID 1 and exits. The kernel then reparents PID 1 to
+    the spawner (PR_SET_CHILD_SUBREAPER). PID 1 waits for that before it calls `run`, which asks to be killed
+    when its parent dies (PR_SET_PDEATHSIG). Otherwise the helper's exit would kill it.
     """
     parent_socket, child_socket = socket.socketpair()
     with parent_socket, child_socket:

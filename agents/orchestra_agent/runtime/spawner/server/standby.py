@@ -2,7 +2,7 @@
 
 The spawner is the process that starts a node's containers, and its Forker creates their processes. To prepare
 is to fork a process (`preforked`) and to create Linux namespaces (`spare_namespaces`) in advance. The
-spawner's event loop in `daemon.py` reports what happens, and asks what is due.
+spawner's event loop in `daemon.py` tells `Standby` about each start, and calls it again after its `timeouts`.
 
 To release code pages is to unmap the clean pages of mapped files, such as the interpreter and its libraries.
 The kernel maps them again when they are used.
@@ -70,11 +70,12 @@ class Standby:
         """After 10 s without a start: undoes what was prepared, then releases code pages."""
         if not self._idle_at or self._idle_at > time.monotonic():
             return
-        # `unstarted` has the uids of the pods that have a sandbox but no container yet. Clear it, so that the
-        # Forker no longer forks a process in advance for each of them.
+        # `unstarted` has the uids of the pods that have a sandbox but no container yet. The Forker preforks a
+        # process for each of them. After this long they are not about to start, so forget them.
         forker.unstarted.clear()
         forker.spare_namespaces.close()
         if forker.preforked.has_any:
+            # This kills the preforked processes. Code pages are released by a later call.
             forker.preforked.end()
             self._idle_at = time.monotonic() + _REAP_S
         else:
