@@ -44,7 +44,7 @@ BLACKHOLE = 6
 # Routing tables (RT_TABLE_*).
 MAIN_TABLE = 254
 LOCAL_TABLE = 255
-# The routing protocol number that marks the routes of agents: `ip route show proto 79` lists them.
+# The protocol number on the routes that the node agent adds: `ip route show proto 79` lists them.
 ORCHESTRA_PROTOCOL: Final = 79
 
 # Message types (RTM_*).
@@ -124,7 +124,7 @@ _NEIGHBOUR: Final = struct.Struct("=BxxxiHBx")
 # A BPF filter for notifications. It drops those about neighbours that ARP and NDP have learned, which are
 # frequent: the type (offset 4) is RTM_NEWNEIGH and the state (offset 24) is not NUD_PERMANENT. It truncates
 # all other notifications to 64 bytes. Each tuple is a struct sock_filter: the opcode, how many instructions
-# to skip if a test is true and if it is false, and the operand.
+# to skip if a test is true and if it is false, and the operand. LOAD_HALF loads 16 bits from an offset.
 SKIP_LEARNED_NEIGHBOURS: Final = (
     (LOAD_HALF, 0, 0, 4),
     (JUMP_IF_EQUAL, 0, 2, socket.htons(_NEWNEIGH)),
@@ -207,12 +207,12 @@ def link_of_neighbour(notification: bytes) -> int | None:
 
 
 def is_about_virtual_ip(notification: bytes) -> bool:
-    """Whether a notification only reports that a master has renewed its virtual IP (twice a second)."""
+    """Whether a notification is about adding or renewing a virtual IP, which a master does twice a second."""
     return message_type(notification) == _NEWADDR and _is_virtual_ip(notification[_NETLINK_HEADER_BYTES:])
 
 
 def _is_virtual_ip(body: bytes) -> bool:
-    """Whether an address message fits `set_virtual_ip`: a /32 or /128 that is deprecated and expires."""
+    """Whether an address is a deprecated, expiring /32 or /128, like those that `set_virtual_ip` adds."""
     family, prefix, flags, _ = _ADDRESS.unpack_from(body)
     is_single = prefix == (32 if family == socket.AF_INET else 128)
     return bool(is_single and flags & _IFA_F_DEPRECATED and not flags & _IFA_F_PERMANENT)
@@ -272,7 +272,7 @@ class Rtnetlink(Netlink):
         data += encode_attribute(_VXLAN_LOCAL if local.version == 4 else _VXLAN_LOCAL6, local.packed)
         data += encode_attribute(_VXLAN_PORT, port.to_bytes(2, "big"))
         if fixed_source_port:
-            # The end of the range is exclusive, so the only source port is `port + 1`.
+            # A range of one source port, `port + 1`: the kernel excludes the upper bound.
             data += encode_attribute(_VXLAN_PORT_RANGE, struct.pack("!HH", port + 1, port + 2))
         self._add_link(_link_by_name(name) + encode_attribute(_IFLA_ADDRESS, mac), "vxlan", data)
 
@@ -322,7 +322,7 @@ class Rtnetlink(Netlink):
         """Returns the ifindex of each device on which IPv4 forwarding is off."""
         # The fixed part of these messages is only the family, padded to 4 bytes.
         configs = (
-            decode_attributes(body, 4)
+            decode_attributes(body, offset=4)
             for body in self.iter_replies(_GETNETCONF, bytes((socket.AF_INET, 0, 0, 0)), DUMP)
         )
         return {

@@ -24,7 +24,7 @@ from orchestra.store.mvcc.model import DeleteRange, Put, Range, Txn
 class LockService:
     """Implements the Lock service. Its methods raise EtcdError and the store's errors.
 
-    `backend` is the local member of the Raft group, whose `store` has the keys and leases. `headers` builds
+    `backend.store` is Orchestra's own etcd-compatible store, with the keys and leases. `headers` builds
     etcd's ResponseHeader messages, and `rng` is the random generator for lease ids.
     """
 
@@ -49,15 +49,18 @@ class LockService:
         # client gets that error with the gRPC code UNKNOWN.
         with as_unknown_errors():
             # Create the caller's key if it does not exist (its create revision is 0), or else read it. Both
-            # branches also read the owner. `range_result_at` below picks the result of one of these two
-            # operations by its index.
+            # branches then read the key of the lock's owner.
             result = await self._store.txn(
-                Txn((created_at(key, 0),), (Put(key, b"", lease), read_owner), (Range(key), read_owner))
+                Txn(
+                    compare=(created_at(key, revision=0),),
+                    success=(Put(key, b"", lease), read_owner),
+                    failure=(Range(key), read_owner),
+                )
             )
         own_revision = (
-            result.revision if result.succeeded else range_result_at(result, 0).kvs[0].create_revision
+            result.revision if result.succeeded else range_result_at(result, index=0).kvs[0].create_revision
         )
-        owners = range_result_at(result, 1).kvs
+        owners = range_result_at(result, index=1).kvs
         revision = result.revision
         if owners and owners[0].create_revision != own_revision:
             try:
@@ -67,12 +70,13 @@ class LockService:
                 if not found.kvs or found.kvs[0].create_revision != own_revision:
                     raise EtcdError(SESSION_EXPIRED)
             except BaseException:
-                # Leave the queue: delete the caller's key, unless it has been created again meanwhile.
+                # Leave the queue by deleting the caller's key. `guards` is the condition for the deletion:
+                # the key has not been created again meanwhile.
                 await clean_up(self._store, DeleteRange(key), guards=(created_at(key, own_revision),))
                 raise
         return pb.LockResponse(header=self._headers.at_revision(revision), key=key)
 
     async def unlock(self, request: pb.UnlockRequest) -> pb.UnlockResponse:
         with as_unknown_errors():
-            result = await self._store.txn(Txn((), (DeleteRange(request.key),)))
+            result = await self._store.txn(Txn(success=(DeleteRange(request.key),)))
         return pb.UnlockResponse(header=self._headers.at_revision(result.revision))

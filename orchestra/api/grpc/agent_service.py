@@ -1,13 +1,14 @@
-"""The Agents gRPC service, which each node's agent calls. See `protos/orchestra/pb/agent_v1.proto`.
+"""The Agents gRPC service, which node agents (Orchestra's kubelets) call. See `agent_v1.proto`.
 
 Its main method is `Session`, an agent's long-lived stream for updates and status reports. Only the leader,
-the master that runs the controllers, serves sessions. It does so with its `AgentHub` (the *hub*), which has
-the state of all connected agents. Any other master, a follower, does one of these:
+the master (control plane server) that runs the controllers, serves sessions. It does so with its `AgentHub`
+(the *hub*), which has the state of all connected agents. Any other master, a follower, does one of these:
 
 - It redirects the agent to the leader. That is the normal case in a small cluster.
-- It relays the session to the leader at the agent's request (see `agent_relay.py`). Such a session is *held*.
-  Agents ask for this in a large cluster, to spread the cost of their TLS connections over all masters.
-- It relays the session because the agent cannot reach the leader.
+- It relays (proxies) the session to the leader because the agent sends the metadata RELAY_VIA_FOLLOWER.
+  Agents do so in a large cluster, to spread the cost of their TLS connections over all masters. Such a
+  session is called *held*, because the follower holds on to the agent instead of redirecting it.
+- It relays the session because the agent cannot reach the leader, and sends the metadata WANTS_RELAY.
 
 A follower forwards calls of the other methods to the leader, impersonating the agent. Methods marked with
 `with_encoded_requests` get their requests as bytes, so that a follower need not decode them.
@@ -53,8 +54,8 @@ LEADER_WAIT_SECONDS: Final = 1.0
 HELD_LEADER_WAIT_SECONDS: Final = 8.0
 # How long a refused agent should wait before it retries.
 RETRY_MS: Final = 100
-# Each refused agent reconnects, and thousands of TLS handshakes would keep a master from starting. So the
-# retry delay grows by this much for each waiting agent beyond the size of a small cluster (LARGE_NODES).
+# Each refused agent reconnects, and thousands of TLS handshakes would keep a master from starting. So once
+# more than LARGE_NODES agents wait for a leader, the retry delay grows by this much for each extra one.
 _RETRY_MS_PER_AGENT: Final = 20
 _RETRY_MS_MAX: Final = 10_000
 _SERVICE: Final = f"/{agent.DESCRIPTOR.services_by_name['Agents'].full_name}"
@@ -65,8 +66,8 @@ class AgentsService:
 
     name: this master's name.
     leader: returns the current leader.
-    leader_changed: waits until the leader changes. If it is None, only this master's own election wakes the
-        waiting agents at once.
+    leader_changed: waits until the leader changes. If it is None, calls that wait for a leader notice the
+        election of another master only by polling.
     forwarding: sends calls on to the leader.
     """
 
@@ -81,7 +82,8 @@ class AgentsService:
         self._session_relay = AgentRelay(self._forwarding)
         self._name = name
         self._leader = leader
-        # Watches for a change of the leader, as long as any call is inside `with self._watch`.
+        # Watches for a change of the leader, as long as any call is inside `with self._watch`. After a
+        # change, or `notify()`, it runs the callback and wakes the calls that are `waiting` in `changed()`.
         self._watch = LeaderWatch(leader_changed, self._end_outdated_sessions)
         self._hub: AgentHub | None = None
         # The tasks of the streaming calls that must end when this master gains or loses the leadership.
@@ -117,8 +119,8 @@ class AgentsService:
 
     def stop(self) -> None:
         """Like `close`, for a master that shuts down. The sessions that it relays will break, too."""
-        # The relay then aborts its calls to the leader. Closing one gracefully would tell the leader that the
-        # agent has disconnected, although its node is up.
+        # This makes the relay abort its streams to the leader. If it closed them gracefully, the leader would
+        # conclude that the agents have disconnected because their nodes are down.
         self._session_relay.is_stopping = True
         self.close()
 
@@ -133,8 +135,8 @@ class AgentsService:
         relayed_by = metadata.get(FORWARDED_BY, "")
         is_held = RELAY_VIA_FOLLOWER in metadata
         if is_held:
-            # The leader limits how many agents register at once, so its first reply may take long. Give the
-            # agent's HTTP/2 connection (`origin()`) long ping timeouts until that reply sets the final ones.
+            # Use long HTTP/2 ping timeouts on the agent's connection (`origin()`) from the start, because in
+            # a large cluster the agent may wait long for the leader to accept its session.
             context.origin().keepalive = LARGE_CLUSTER_KEEPALIVE
         elif unreached_leader := await self._leader_to_relay_to(lost_address, context):
             log.info("relaying an agent that does not reach the leader", leader=lost_address)
@@ -142,12 +144,11 @@ class AgentsService:
                 await self._session_relay.relay_session(unreached_leader, requests, context, is_held=False)
             return
         leader = self._hub or await self._find_leader(
-            context, "" if is_held else lost_address, is_held, relayed_by
+            context, lost_address="" if is_held else lost_address, is_held=is_held, relayed_by=relayed_by
         )
         if leader is None:
-            yield _refusal_message(
-                "no master leads now: dial again", "", retry_ms=retry_delay_ms(len(self._watch.waiting))
-            )
+            retry_ms = retry_delay_ms(len(self._watch.waiting))
+            yield _refusal_message("no master leads now: dial again", leader_address="", retry_ms=retry_ms)
         elif not isinstance(leader, Leader):
             # This master leads, and `leader` is its hub.
             with TrackedCall(self._calls):
@@ -161,8 +162,8 @@ class AgentsService:
                 f'this master does not lead: "{leader.name}" does', leader.address, retry_ms=0
             )
         elif relayed_by:
-            # A follower has relayed the session here, but this master is not the leader. Send no redirect:
-            # the agent would follow it, and drop its connection to that follower.
+            # A follower has relayed the session here, but this master is not the leader. Fail instead of
+            # redirecting, so that the agent keeps its connection to that follower.
             raise Unavailable(f'this master does not lead: "{leader.name}" does', retry_after_ms=RETRY_MS)
         else:
             with self._watch:
@@ -215,7 +216,10 @@ class AgentsService:
     async def Attend(
         self, request: agent.VouchRequest, context: Context
     ) -> AsyncGenerator[agent.VouchReceipt | bytes, None]:
-        """Like `Vouch`, but the call stays open, as a sign of life, until the restarted agent connects."""
+        """Like `Vouch`, but the call stays open until the restarted agent connects or the wait times out.
+
+        If the call breaks earlier, the leader learns that the spawner may have died too.
+        """
         if self._hub is None:
             forwarded = self._forwarding.stream(f"{_SERVICE}/Attend", request.SerializeToString(), context)
             async with aclosing(forwarded) as receipts:
@@ -262,8 +266,8 @@ class AgentsService:
 
         The master at `lost_address`, which the agent has just lost, is returned only if no other master is
         elected within LEADER_WAIT_SECONDS. For a held session, a leader counts only if this master can reach
-        it. A held session waits without a timeout while this master is elected but still fills its caches,
-        because no other master could serve the agent.
+        it. A held session waits without a timeout if this master has won the election but has not started its
+        hub yet, because no other master could serve the agent.
         """
         if self._watch.is_full:
             return None
@@ -273,8 +277,7 @@ class AgentsService:
                     HELD_LEADER_WAIT_SECONDS if is_held else LEADER_WAIT_SECONDS
                 ) as timeout:
                     while True:
-                        # Lets other tasks run if the event loop is busy, as thousands of agents may wake
-                        # here.
+                        # Thousands of calls may wake here at once, so let other tasks run now and then.
                         await yield_if_due()
                         if self._hub is not None:
                             return self._hub

@@ -75,9 +75,9 @@ def save_profile(path: str, profile: Profile) -> None:
 
 
 def delete_profile(path: str) -> None:
-    """Deletes a profile, its clients folder and its forwarder's log. The forwarder then exits.
+    """Deletes a profile, its `clients_folder` and its forwarder's log.
 
-    Raises: OrchestraError.
+    A running forwarder exits once it notices that its profile is gone. Raises: OrchestraError.
     """
     import shutil
 
@@ -92,9 +92,9 @@ def delete_profile(path: str) -> None:
 
 
 def clients_folder(path: str) -> str:
-    """The folder with an empty file for each process that has run a profile's plugin, named by its pid.
+    """The folder with an empty file for each client, such as kubectl, that has used a profile.
 
-    The forwarder reads it to learn whether any of these clients, such as kubectl, is still running.
+    Each file's name is the client's pid. The forwarder checks whether any of them is still running.
     """
     return f"{path}.clients"
 

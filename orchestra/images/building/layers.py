@@ -5,9 +5,8 @@ of each layer are cached by the files' status (their stat results), so an unchan
 nor uploaded again.
 
 A `FileEntry` is a file, link or folder: its `name` in the image, its `source` path on this machine, and its
-`status`. A `Blob` is an OCI descriptor with the file that it describes, or with a function that makes the
-file on demand. The `BuildWorkspace` has the cache, and the build's scratch folder, in which `new_path` names
-a file.
+`status`. A `Blob` pairs an OCI descriptor with the path of the packed layer, or with a function that packs
+the layer on demand. `workspace.new_path()` returns an unused path in the build's temporary folder.
 """
 
 import asyncio
@@ -34,7 +33,7 @@ _LARGE_BYTES: Final = 1 << 18
 # Small files are spread over at most this many layers, and large files over as many again.
 _GROUPS: Final = 16
 _CACHE_ENTRIES_MAX: Final = 1000
-# Every file in a layer gets this time, 1980-01-02. Zip files, and so some programs, allow no earlier year.
+# Every file in a layer gets this mtime, 1980-01-02. A program that zips files may fail on an earlier year.
 _TIME: Final = 315_619_200
 # A cache entry: the digest and the size of the compressed layer, and its diff id.
 _CACHE_ENTRY: Final = re.compile(rb"(sha256:[0-9a-f]{64}) (\d+) (sha256:[0-9a-f]{64})")
@@ -61,8 +60,8 @@ def split_into_layers(entries: Sequence[FileEntry]) -> list[list[FileEntry]]:
         for each in entries
         if each.name not in parents
     ]
-    # If the small files total less than 1 MiB, they share one layer. Each counts 4 KiB extra, for the cost of
-    # creating it on the node.
+    # If the small files total less than 1 MiB, they share one layer. 4 KiB is added to each size, because
+    # even an empty file takes time to create when a node unpacks the layer.
     are_few = sum(size + 4096 for _, size in sized if size < _LARGE_BYTES) < 4 * _LARGE_BYTES
     groups = defaultdict(list)
     for each, size in sized:
@@ -75,12 +74,13 @@ def split_into_layers(entries: Sequence[FileEntry]) -> list[list[FileEntry]]:
 async def layer_of(entries: Sequence[FileEntry], workspace: BuildWorkspace, listed_ns: int) -> BuiltLayer:
     """Packs files into a layer, or reuses the digests that an earlier build has cached for them.
 
-    The files are read only if their status has changed since then, or if the registry lacks the layer.
-    `listed_ns` is a Unix time just before their status was read.
+    With cached digests, the files are packed only if the layer has to be uploaded later. `listed_ns` is the
+    Unix time just before the caller ran stat on the files. The digests are not cached if a file changed so
+    shortly before that time that a further change might leave its timestamps the same.
 
     Raises: BuildError, OSError.
     """
-    cache_entry = workspace.cache_path("layers", (zlib.ZLIB_RUNTIME_VERSION, fingerprint(entries)))
+    cache_entry = workspace.cache_path(kind="layers", key=(zlib.ZLIB_RUNTIME_VERSION, fingerprint(entries)))
     found = _CACHE_ENTRY.fullmatch(cache_entry.read_bytes()) if cache_entry.exists() else None
     if found:
         known = Descriptor(OCI_LAYER_GZIP, found[1].decode(), int(found[2]))
@@ -95,9 +95,9 @@ async def layer_of(entries: Sequence[FileEntry], workspace: BuildWorkspace, list
         return BuiltLayer(Blob(known, pack_again), found[3].decode())
     layer = await asyncio.to_thread(_pack, entries, workspace.new_path())
     if all(_has_reliable_times(each.status, listed_ns) for each in entries):
-        made = workspace.new_path()
-        made.write_text(f"{layer.blob.descriptor.digest} {layer.blob.descriptor.size} {layer.diff_id}")
-        workspace.add_to_cache(made, cache_entry, _CACHE_ENTRIES_MAX)
+        new_entry = workspace.new_path()
+        new_entry.write_text(f"{layer.blob.descriptor.digest} {layer.blob.descriptor.size} {layer.diff_id}")
+        workspace.add_to_cache(new_entry, cache_entry, count_max=_CACHE_ENTRIES_MAX)
     return layer
 
 

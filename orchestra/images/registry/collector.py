@@ -1,16 +1,17 @@
-"""The garbage collector of the masters' image registry. `service.py` runs it periodically on every master.
+"""The garbage collector of Orchestra's built-in image registry. `service.py` runs it periodically.
 
-A master is a control plane server. A piece is a blob or a manifest: a file on each master's disk, with a
-record in the cluster's etcd-like store. The collector deletes the records of unused pieces, and in a later
-round the files that have no record.
+The registry runs on every master (control plane server). A piece is a blob or a manifest: a file on each
+master's disk, with a record in the cluster's etcd-like store. The collector deletes the records of unused
+pieces, and in a later round the files that have no record.
 
 Tags have records too. The keys of all records begin with PREFIX. `key_of(kind, repository, name)` returns a
-record's key or, with fewer arguments, a prefix of keys. `kind` is TAGS, MANIFESTS or BLOBS. A record's `put`
-returns the write that stores it.
+record's key or, with fewer arguments, a prefix of keys. `kind` is TAGS, MANIFESTS or BLOBS. `record.put()`
+writes nothing: it returns a `Put` operation for a transaction.
 
 Three rules keep it from deleting a piece that a push relies on:
 
-- A record is marked as unused a day before it is deleted, and a client's request for it clears the mark.
+- A record is marked as unused a day before it is deleted. If a client asks the registry for the piece in that
+  time, as a push does to skip an upload, the mark is cleared.
 - The collector's write fails if anything was pushed since it read the records.
 - A file without a record is kept for longer than a push takes to write the record.
 """
@@ -73,16 +74,16 @@ async def collect(records: ImageRecords, pieces: ReplicatedPieces, now: int) -> 
         async for kv in records.scan(PREFIX, revision)
         if not kv.key.startswith(key_of(TAGS))
     }
-    # In a thread, delete the files that have no record and are old enough.
-    await pieces.disk.run(
-        pieces.disk.sweep, {each.digest for each in found.values()}, now - _UNRECORDED_SECONDS
-    )
+    # `disk.run` calls `sweep` in a thread, which deletes the files that have no record and are old enough.
+    recorded_digests = {each.digest for each in found.values()}
+    await pieces.disk.run(pieces.disk.sweep, recorded_digests, now - _UNRECORDED_SECONDS)
     if not found:
         return
     ops = plan(found.values(), await _used_keys(records, pieces, found, revision), now)
     for at in range(0, len(ops), RECORDS_PER_TRANSACTION):
-        # A concurrent push may have seen a blob's record that this batch deletes. The push commits its
-        # manifest only if REMOVALS_KEY has not been written since, and otherwise checks its blobs again.
+        # A push checks that its blobs exist, and then commits its manifest. This batch may delete a blob in
+        # between. So it also writes the marker key REMOVALS_KEY, which makes that commit fail and the push
+        # check its blobs again.
         batch = [*ops[at : at + RECORDS_PER_TRANSACTION], Put(REMOVALS_KEY, b"")]
         # The first argument is the transaction's condition: no record has been written after `revision`.
         done = await records.store.commit([unwritten_since(PREFIX, revision)], batch)
@@ -116,7 +117,8 @@ async def _used_keys(
             continue
         used.update(parts)
         # A referrer, such as a signature, names another manifest's digest in its OCI field `subject`. It
-        # stays for as long as that manifest exists.
+        # stays for as long as that manifest exists. The exception is an index that also lists its subject as
+        # a part, because the two would keep each other forever.
         subject = key_of(MANIFESTS, record.repository, record.subject)
         if subject in found and subject not in parts:
             used.add(record.key)

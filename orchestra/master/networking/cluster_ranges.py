@@ -1,12 +1,12 @@
 """Loads or creates the cluster's address ranges when a master starts, and follows their changes.
 
-The ranges for pods, Services and load balancers, and the DNS domain, are stored in the ServiceCIDR named
-`kubernetes`. `run.py` creates one `MasterNetwork` in each process of a master. The master also reserves the
-pod and Service ranges on its machine, so that other clusters there choose different ones. A reservation is
-an abstract Unix socket whose name has the range and identifies the cluster (`machine_networks.py`).
+A master is a control plane server. Orchestra stores the ranges for pods, Services and load balancers, and the
+DNS domain, in the ServiceCIDR named `kubernetes`. The range for load balancers is called the "pool", and is
+in the annotation POOL. `MasterKeys` has the master's keys and its TLS certificate.
 
-The range for load balancers is called the "pool", and is in the ServiceCIDR's annotation POOL. `MasterKeys`
-has the master's keys and its TLS certificate.
+The master also reserves the pod and Service ranges on its machine, so that other clusters there choose
+different ones. A reservation is an abstract Unix socket whose name has the range and identifies the cluster.
+`Reservations.hold(cluster, ranges)` replaces this master's reservations.
 """
 
 import asyncio
@@ -60,17 +60,17 @@ class MasterNetwork:
     """
 
     def __init__(self, objects: ObjectStore, settings: MasterSettings, keys: MasterKeys) -> None:
-        # `guarded` returns a store for the master's own writes. Its argument lists preconditions for each
-        # write. There are none, because any master may store the ranges, whether it is the leader or not.
-        self._objects = objects.guarded(())
+        # This view of the store is for writes that no API caller has requested. `guards` would be their
+        # preconditions, such as being the leader, but any master may store the ranges.
+        self._objects = objects.guarded(guards=())
         self._settings = settings
         self._keys = keys
         self._reservations = machine_networks.Reservations()
         self._is_initialized = False
         self.ranges = ClusterRanges()
-        # The name for reservations until the ranges are stored. Masters that start a new cluster together
-        # share it, so that they do not avoid each other's ranges. It is derived from what they have in
-        # common: the list of initial masters, or of etcd's addresses.
+        # The cluster's name in reservations until the ranges are stored. Masters that start a new cluster
+        # together compute the same name, so none mistakes another's reservation for a different cluster's.
+        # It is a hash of the list of initial masters, or of etcd's addresses.
         shared = sorted(settings.initial_cluster.values()) or sorted(settings.etcd) or os.urandom(16).hex()
         self._provisional_name = _PROVISIONAL_PREFIX + hashlib.sha256(str(shared).encode()).hexdigest()[:12]
 
@@ -93,7 +93,7 @@ class MasterNetwork:
         Raises: ApiError from the store; OrchestraError for a flag that conflicts with the cluster or the
         machine.
         """
-        # The master's own write is exempt from the checks that apply to API callers.
+        # These writes bypass admission webhooks and admission policies.
         with writing_as(EXEMPT):
             await self._initialize()
 
@@ -144,6 +144,7 @@ class MasterNetwork:
         """Chooses and stores a new cluster's ranges. If another master was first, returns its choice."""
         routes = machine_networks.routes()
         own = machine_addresses()
+        # The host at which other machines reach this master. The port is a placeholder.
         host = host_of(self._settings.api_address(port=0)).strip("[]")
         # `ip_problem` returns an error message unless the host is an IP address.
         if not ip_problem(host):
@@ -190,11 +191,11 @@ class MasterNetwork:
         own = new.metadata.uid[-12:]
         blocks = (*ranges.pods, *ranges.services)
         self._reservations.hold(own, blocks)
-        # Routes with a gateway do not count, since they may be a node agent's routes to other nodes' pods.
-        if why := range_choice.describe_overlap(
-            ranges, [each for each in machine_networks.routes() if each.is_direct]
-        ):
-            log.warning(f"the cluster's {why}: change it with `orchestra edit servicecidr kubernetes`")
+        # Check only the directly attached networks. A route through a gateway may be the cluster's own route
+        # to another node's pods, which always overlaps the pod range.
+        direct_routes = [each for each in machine_networks.routes() if each.is_direct]
+        if overlap := range_choice.describe_overlap(ranges, direct_routes):
+            log.warning(f"the cluster's {overlap}: change it with `orchestra edit servicecidr kubernetes`")
         for block, cluster in machine_networks.reserved_ranges():
             if (
                 cluster != own
@@ -207,14 +208,15 @@ class MasterNetwork:
 def _service_hosts(ranges: ClusterRanges) -> list[str]:
     """Returns the names and addresses by which pods call the Service `kubernetes`.
 
-    A node that cannot give pods their own IP addresses serves that Service at 127.BLOCK.X.Y, where X.Y are
-    the last two bytes of the cluster IP (`ranges.api_address`). BLOCK may be any number in LOOPBACK_BLOCKS,
-    so the addresses for all of them are included.
+    Unlike in Kubernetes, some nodes cannot give pods their own IP addresses. Their pods reach Services
+    through a proxy on loopback addresses: the cluster IP 10.96.0.1 becomes 127.N.0.1. N may be any number in
+    LOOPBACK_BLOCKS, so the addresses for all of them are included.
     """
     parts = (KUBERNETES, "default", "svc", ranges.domain)
-    (*_, high, low) = ranges.api_address.packed
+    cluster_ip = ranges.api_address
+    (*_, high, low) = cluster_ip.packed
     return [
-        str(ranges.api_address),
+        str(cluster_ip),
         *(".".join(parts[: n + 1]) for n in range(len(parts))),
         *(f"127.{block}.{high}.{low}" for block in LOOPBACK_BLOCKS),
     ]

@@ -1,9 +1,11 @@
 """The faults that a network path between two nodes can have, and their text in the node condition PodNetwork.
 
-Each node's agent sends probe packets to other nodes, and writes the faults that it finds into Orchestra's own
-node condition PodNetwork. `orchestra doctor` parses the messages of all nodes to combine their views, so
-changing a value of `PathFaultType` breaks mixed-version clusters. The "tunnel" is VXLAN, which can carry the
-pods' packets between nodes.
+Each node agent (Orchestra's kubelet) sends probe packets to other nodes, and writes the faults that it finds
+into Orchestra's own node condition PodNetwork. The diagnostic command `orchestra doctor` parses that text
+with `faults_in`, so changing a value of `PathFaultType` breaks mixed-version clusters.
+
+Packets between pods on different nodes travel either directly, with the pods' IP addresses in their headers,
+or inside a VXLAN tunnel.
 """
 
 import re
@@ -25,6 +27,7 @@ class PathFaultType(Enum):
         "the network to {nodes} drops packets with pods' addresses, and those of the tunnel on UDP port 4789"
     )
     TunnelBlocked = "the network to {nodes} drops the packets of the tunnel on UDP port 4789"
+    # Every network has to carry packets of 576 bytes with IPv4, and of 1280 bytes with IPv6.
     LargePacketsLost = "the network to {nodes} drops packets of a size that every network has to carry"
     PacketLoss = "the network to {nodes} loses about {percent} % of the probes"
 

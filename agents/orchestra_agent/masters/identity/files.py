@@ -1,7 +1,7 @@
 """Stores the node's TLS credentials in the folder `identity` of the agent's data directory.
 
     node.key     the node's private key, as PEM
-    next.key     a new private key, which replaces node.key once the node has joined with it
+    next.key     a new private key, which replaces node.key once a master has issued a certificate for it
     node.crt     the node's client certificate, as PEM
     ca.crt       the cluster's certificate authorities, as PEM
     state.json   a `JoinState`. It is written last, so without it the node has not joined a cluster.
@@ -28,12 +28,10 @@ class JoinState(NamedTuple):
 
     # The node's name.
     name: str = ""
-    # The id of the join token that was used. Without a token, the comma-separated addresses of the masters
-    # that the agent was configured with. If the agent's current settings give a different value, the user
-    # wants the node to join again.
+    # How the node joined: the id of its join token or, if it had none, the configured addresses of the
+    # masters, separated by commas. The agent compares it with its settings to notice a new join token.
     joined_by: str = ""
-    # The `version` of the Certificate message that the masters last issued. It changes whenever the cluster's
-    # certificate authorities do.
+    # Identifies the set of certificate authorities in ca.crt. A master sends it with each certificate.
     version: str = ""
     # The masters' last known addresses, separated by commas.
     masters: str = ""
@@ -45,8 +43,8 @@ class IdentityFiles:
     def __init__(self, data_dir: Path) -> None:
         self.folder = data_dir / FOLDER
         self.key = self.folder / "node.key"
-        # A new key that no master has certified yet. Every attempt to join reuses it, because a repeated
-        # request with the same key does not use up the join token again.
+        # A new key that no master has certified yet. Every attempt to join reuses it, so that retries count
+        # as one use of the join token, which may allow only a limited number.
         self.next_key = self.folder / "next.key"
         self.certificate = self.folder / "node.crt"
         self.authorities = self.folder / "ca.crt"
@@ -86,5 +84,4 @@ class IdentityFiles:
     def write(self, path: Path, data: bytes) -> None:
         """Replaces one file of the folder atomically. Raises: OSError."""
         self.folder.mkdir(mode=0o700, exist_ok=True)
-        # `SystemDisk` makes `replace_file` work on the operating system's real file systems.
-        replace_file(SystemDisk(), path, data)
+        replace_file(disk=SystemDisk(), path=path, data=data)

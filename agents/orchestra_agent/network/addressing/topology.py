@@ -21,8 +21,8 @@ class Topology:
         self.cluster = wire.ClusterNetwork()
         # The address and ranges of each node, by the node's name.
         self.nodes: dict[str, wire.NodeNetwork] = {}
-        # The nodes with the flag `is_awake`: they are Ready, and are expected to answer when this node tests
-        # its connection to them. `dump` leaves this out, because it would soon be out of date.
+        # The nodes that are Ready and should answer this node's network probes. The protocol calls that
+        # `is_awake`. `dump` leaves this set out, because it would soon be out of date.
         self.ready_nodes: set[str] = set()
         # The updates of a snapshot that is not complete yet; None outside of a snapshot.
         self._snapshot: list[wire.Order] | None = None
@@ -46,8 +46,8 @@ class Topology:
                 return False
             updates = self._snapshot
             self._snapshot = None
-            # A full snapshot replaces all nodes. A resumed one has only the changes since the last
-            # connection, and that of a master of version 0.3.0 has no network updates at all.
+            # A `resumed` snapshot has only the changes since the last connection. Any other replaces all
+            # nodes, unless it has no network updates, as when the master runs version 0.3.0.
             if updates and not batch.resumed:
                 self.nodes.clear()
                 self.ready_nodes.clear()
@@ -85,7 +85,7 @@ class Topology:
         return self.nodes.get(name) or wire.NodeNetwork()
 
     def layout(self, names: KernelNames, node: str, address: str) -> NetworkLayout:
-        """Returns what the devices and nftables rules of the node with this name and address are built from.
+        """Returns the settings from which the agent creates a node's network devices and nftables rules.
 
         `names` has the names of that node's network devices and nftables tables.
 
@@ -100,8 +100,7 @@ class Topology:
             node_cidr = ip_network(text, strict=False)
             cluster_cidrs = map(ip_network, self.cluster.pod_cidrs)
             cluster_cidr = next((each for each in cluster_cidrs if node_cidr[0] in each), None)
-            # Three addresses of the CIDR are reserved: for the gateway, for the ingress proxy, and for
-            # testing whether the machine's firewall drops packets from pods. Pods need some more.
+            # The agent reserves three addresses of the CIDR for its own use, and pods need some more.
             if cluster_cidr is None or node_cidr.num_addresses < 8:
                 raise ValueError(
                     f"the node's range {node_cidr} is too small, or no part of the cluster's --pod-cidr"

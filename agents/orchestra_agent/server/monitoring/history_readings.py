@@ -1,9 +1,9 @@
 """Measures the node and its pods for the usage history that the dashboard shows.
 
-The leader (the control plane server that runs the controllers) keeps that history, and requests readings
-periodically, through `metering.py`. Each reading has the CPU usage, the network traffic and the restarts
-since the previous request, and the current memory. In place of a pod's uid, "" stands for the node. A worker
-is the task that runs one pod. docs/history.md describes the feature.
+The leader (the control plane server that runs the controllers) keeps that history, and periodically asks each
+node for readings. Each reading has the CPU usage, the network traffic and the restarts since the previous
+request, and the current memory. In place of a pod's uid, "" stands for the node. `PodRegistry` has a "worker"
+for each pod on this node, like the kubelet's pod workers. docs/history.md describes the feature.
 """
 
 from collections.abc import Awaitable, Callable
@@ -27,9 +27,8 @@ _POD_NETWORK_DEVICE_PREFIX: Final = "orch"
 class HistoryMeter:
     """Computes readings from successive counters.
 
-    `read_totals` returns the cumulative usage of all pods, with the monotonic time `at_ns`, which is 0 in an
-    empty snapshot. The previous counters are kept on the node, so that a new leader's first readings have
-    rates.
+    `read_totals` returns a snapshot of all pods' total CPU time and current memory. The previous snapshot is
+    kept on the node, so that a new leader's first readings have rates.
     """
 
     def __init__(self, read_totals: Callable[[], Awaitable[UsageSnapshot]], pods: PodRegistry) -> None:
@@ -49,6 +48,7 @@ class HistoryMeter:
         Raises: RuntimeFailure if a request to the container runtime fails.
         """
         before, self._last = self._last, await self._read_totals()
+        # `at_ns` is a snapshot's monotonic time. It is 0 in `before` on the first call.
         seconds = (self._last.at_ns - before.at_ns) / NS_PER_SECOND if before.at_ns else 0
         # `rates` returns each pod's CPU and memory usage from the two snapshots.
         used = {each.uid: each.usage for each in rates(before, self._last)}
@@ -59,7 +59,7 @@ class HistoryMeter:
         unread = set()
         for worker in list(self._pods):
             uid = worker.uid
-            # `run` numbers a container's starts from 1.
+            # `state.run` is 1 after a container's first start, 2 after its first restart, and so on.
             restarts[uid] = sum(max(0, state.run - 1) for state in worker.state.containers)
             reading = named_reading(worker.pod)
             reading.restarts = max(0, restarts[uid] - self._restarts.get(uid, 0)) if seconds else 0
@@ -107,6 +107,7 @@ def _traffic(table: str) -> tuple[int, int]:
 
     A sum over all interfaces would count the traffic of a bond or a bridge twice.
     """
+    # `uid` only labels the results, and is not used here.
     found = (
         each.values
         for each in interface_counters(uid="", text=table)

@@ -1,7 +1,7 @@
 """Serves the `orchestra image` commands that act on this node's images: list, prune, remove and pull.
 
-The command line calls the control plane's gRPC service `Images`, which forwards the request to this node's
-agent. `dispatcher.py` then calls `run_command`, with a `StreamCall`: the gRPC stream for the responses.
+The control plane forwards each command to the node agent (Orchestra's kubelet), whose `dispatcher.py` calls
+`run_command`. A `StreamCall` is the gRPC stream that carries the responses back.
 """
 
 import asyncio
@@ -51,8 +51,8 @@ async def run_command(
 
 async def _pull(call: StreamCall, request: pb.PullRequest, images: Images) -> pb.PullProgress:
     """Pulls an image while sending its progress, and returns the final message."""
-    # `ensure` pulls the image with the policy Always and the request's pull secrets. It marks the image as in
-    # use under this key, until the release below.
+    # `images.ensure` pulls the image, and records `holder` as a user of it. That keeps the image from being
+    # removed until `images.release(holder)`.
     holder = f"pull/{os.urandom(8).hex()}"
     newest = pb.PullProgress()
 
@@ -60,7 +60,11 @@ async def _pull(call: StreamCall, request: pb.PullRequest, images: Images) -> pb
         newest.arrived_bytes = arrived
         newest.total_bytes = total
 
-    pulling = asyncio.create_task(images.ensure(request.image, "Always", request.secrets, holder, progress))
+    pulling = asyncio.create_task(
+        images.ensure(
+            request.image, policy="Always", secrets=request.secrets, holder=holder, progress=progress
+        )
+    )
     try:
         while not pulling.done():
             await call.send(data=newest.SerializeToString())
@@ -75,7 +79,7 @@ async def _pull(call: StreamCall, request: pb.PullRequest, images: Images) -> pb
 
 
 def _message(image: ListedImage) -> pb.Image:
-    """Converts an image. It "is held" while it is in use, and `used_ns` is the Unix time of its last use."""
+    """Converts an image to protobuf. `is_held` means in use, and `used_ns` is the Unix time of last use."""
     return pb.Image(
         id=image.id,
         names=image.names,

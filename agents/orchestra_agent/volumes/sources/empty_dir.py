@@ -1,4 +1,4 @@
-"""Creates emptyDir volumes, and computes the size of those in memory. `pod_volumes.py` calls it.
+"""Creates emptyDir volumes, and computes the size of those in memory, for the node agent (like the kubelet).
 
 Source: Kubernetes, "Volumes", emptyDir.
 """
@@ -26,22 +26,22 @@ def follows_kubelet_defaults(pod: core.Pod, spawner_root: str) -> bool:
     """Returns whether a pod's volumes get exactly the kubelet's modes and sizes.
 
     They do if the node can mount volumes and a container of the pod names an image. Unlike Kubernetes,
-    Orchestra also runs pods without images, whose programs come from the node. `spawner_root` serves only as
-    a flag here: it is "" if the node cannot mount volumes.
+    Orchestra also runs pods without images, whose programs come from the node. `spawner_root` is a path, of
+    which only one thing matters here: it is "" if the node cannot mount volumes.
     """
     return bool(spawner_root) and any(each.image for each in (*pod.spec.initContainers, *pod.spec.containers))
 
 
 def fs_group(pod: core.Pod) -> int:
-    """Returns the pod's fsGroup, or -1 if it has none or the agent cannot give files to that group.
+    """Returns the pod's fsGroup, or -1 if it has none or the agent cannot chown files to that group.
 
     A rootless agent can use only the groups that its user namespace maps.
     """
     context = pod.spec.securityContext
-    # `host_uid` is the agent's uid outside any user namespace, so 0 is the real root, which can use any
-    # group. `count` is the number of ids in the agent's user namespace.
-    can_give = user_ids.host_uid() == 0 or context.fsGroup < user_ids.agent_namespace.count
-    return context.fsGroup if context.HasField("fsGroup") and can_give else -1
+    is_real_root = user_ids.host_uid() == 0
+    # A rootless agent's user namespace maps the uids and gids from 0 to `count - 1`.
+    can_chown = is_real_root or context.fsGroup < user_ids.agent_namespace.count
+    return context.fsGroup if context.HasField("fsGroup") and can_chown else -1
 
 
 def provide_empty_dir(
@@ -73,8 +73,10 @@ def memory_limit(source: core.EmptyDirVolumeSource, pod: core.Pod, node: NodeFac
     limits = [parse_quantity(source.sizeLimit.string).value()] if source.sizeLimit.string else []
     amounts = [container.resources.limits for container in pod.spec.containers]
     if node is not None:
-        # `limits_of_pod` returns the limits of the pod's cgroup. Its limit on processes does not matter here.
-        limits += [limits_of_pod(pod, pids=0).memory, node.memory_bytes]
+        # `pids=0` means no limit on the number of processes.
+        pod_cgroup_limits = limits_of_pod(pod, pids=0)
+        allocatable_bytes = node.memory_bytes
+        limits += [pod_cgroup_limits.memory, allocatable_bytes]
     elif "memory" in pod.spec.resources.limits:
         limits.append(parse_quantity(pod.spec.resources.limits["memory"].string).value())
     elif amounts and all("memory" in container_limits for container_limits in amounts):

@@ -3,13 +3,14 @@
 OpenAPI v2 is one document for all APIs. OpenAPI v3 has an index, and one document for each root: the path of
 an API version, such as `apis/apps/v1`. A document is built at its first request, and kept compressed until
 its kinds change. The APIs of APIServices (aggregated APIs) are merged into the v2 document, and their v3
-documents are proxied. `add_openapi` in `__init__.py` loads this module with the first request.
+documents are proxied.
 
 A `RestRoute` is a resource or subresource in one API version, such as `pods/log` in `v1`. `Routes` looks them
-up. A `Resource` is a kind in one API version. Its attribute `stored` is the `Kind`, which all of the kind's
-versions share. `Members` iterates over the (name, JSON) entries of a document's `paths` or `definitions`.
-During long work it also yields None, so that the consumer can let other tasks run. `Steps` is a generator
-that yields for the same purpose, and returns its result.
+up. A `Resource` is a kind in one API version, and `resource.stored` is its version-independent `Kind`.
+
+Building a document takes long, so two types let the event loop run in between. `Members` iterates over the
+(name, JSON) entries of a document's `paths` or `definitions`, mixed with None values that mean "you may pause
+here". `Steps` is a generator that yields wherever it may be paused, and returns its result.
 """
 
 import asyncio
@@ -69,7 +70,7 @@ class _Compressed(NamedTuple):
 
 
 class _Section(NamedTuple):
-    """The part of the v2 document for all built-in kinds, a custom kind's version, or an aggregated API."""
+    """A part of the v2 document. It covers all built-in kinds, one CRD version, or one aggregated API."""
 
     paths: _Compressed
     definitions: _Compressed
@@ -89,7 +90,8 @@ class OpenApi:
         # By root for v3, and by media type for v2. Each document is stored with a value that identifies its
         # inputs, and is outdated when that value changes.
         self._documents: OrderedDict[str, tuple[Hashable, _Compressed]] = OrderedDict()
-        # By custom kind, and then by (media type, version of that kind). None stands for all built-in kinds.
+        # By custom kind, and then by (media type, version of that kind). The built-in kinds share one section
+        # for each media type, at `_sections[None][media_type, None]`.
         self._sections: dict[Kind | None, dict[tuple[str, Resource | None], _Section]] = {}
         self._v2_lock = asyncio.Lock()
         self._v3_lock = asyncio.Lock()
@@ -106,8 +108,7 @@ class OpenApi:
         """
         path = call.target.path.rstrip("/")
         media_type = _negotiate_media_type(call, (V2_PROTOBUF, _V2_PROTOBUF_LEGACY) if path == V2 else ())
-        # `defined` keeps the registry of kinds in step with the CustomResourceDefinitions. Wait until it has
-        # seen all that have been stored so far.
+        # Wait until all CustomResourceDefinitions that have been stored so far are in the registry of kinds.
         await self._routes.defined.catch_up()
         if path == V2:
             fetched = [each for each in await self._aggregated_documents() if each.v2 is not None]
@@ -116,10 +117,10 @@ class OpenApi:
             build = partial(self._build_v2, media_type, [each.v2 for each in fetched if each.v2])
             return await _send(call, await self._cached(media_type, inputs, build, self._v2_lock), media_type)
         if path == V3:
-            roots = await self._roots(None)
+            roots = await self._roots(group=None)
             urls = {root: f"{V3}/{root}?hash={await self._hash(root, each)}" for root, each in roots.items()}
-            # Aggregated APIs get no hash, because their servers would redirect a request with an outdated
-            # one.
+            # The URL of an aggregated API gets no `?hash=`. Its own server checks that parameter, and would
+            # answer with a redirect if the hash known here were out of date.
             urls |= {
                 each.root: f"{V3}/{each.root}" for each in await self._aggregated_documents() if each.has_v3
             }
@@ -130,9 +131,10 @@ class OpenApi:
             case ["apis", group, version]:
                 service = await aggregator.find(group, version)
                 if service is not None:
-                    # `forward` falls back to `_answer_local_v3` only if the server is the metrics server and
-                    # is unreachable. Orchestra has its own implementation of the metrics API.
-                    return await aggregator.forward(call, service, partial(self._answer_local_v3, root))
+                    # The fallback is used only for the metrics API, when metrics-server is unreachable.
+                    # Orchestra has a built-in implementation of that API.
+                    fallback = partial(self._answer_local_v3, root)
+                    return await aggregator.forward(call, service, local_handler=fallback)
         return await self._answer_local_v3(root, call)
 
     async def _aggregated_documents(self) -> Sequence[ApiServiceDocuments]:
@@ -143,7 +145,7 @@ class OpenApi:
         return fetched
 
     async def _answer_local_v3(self, root: str, call: RestCall) -> HttpResponse | None:
-        """Answers with the v3 document of an API version that the master serves itself."""
+        """Answers with the v3 document of an API version that is not aggregated."""
         # The root is `apis/GROUP/VERSION`, or `api/VERSION` for the core group, whose name is "".
         group = root.rpartition("/")[0].partition("/")[2]
         routes = (await self._roots(group)).get(root)
@@ -152,8 +154,8 @@ class OpenApi:
         digest = await self._hash(root, routes)
         requested_hash = call.query.text("hash")
         if requested_hash and requested_hash != digest:
-            # The redirect has no hash. During an upgrade, two masters with different hashes would otherwise
-            # redirect a client back and forth.
+            # The redirect has no hash. During an upgrade, two API servers with different hashes would
+            # otherwise redirect a client back and forth.
             return HttpResponse(307, (("location", f"{V3}/{root}"),))
         document = (await self._v3_document(root, routes))._replace(digest=digest)
         return await _send(call, document, formats.JSON, is_immutable=bool(requested_hash))
@@ -175,12 +177,12 @@ class OpenApi:
         )
 
     async def _build_v2(self, media_type: str, aggregated_apis: Sequence[AggregatedOpenApi]) -> _Compressed:
-        """Builds the v2 document from the sections of the master's own kinds and of the aggregated APIs."""
+        """Builds the v2 document from the sections of the built-in kinds, CRDs and aggregated APIs."""
         # The protobuf writer is a subclass of the JSON writer.
         writer = V2JsonWriter() if media_type == formats.JSON else V2ProtobufWriter()
         # For each section, its routes grouped by API version. None stands for all built-in kinds.
         by_resource: dict[Resource | None, list[Sequence[RestRoute]]] = {None: []}
-        for routes in (await self._roots(None)).values():
+        for routes in (await self._roots(group=None)).values():
             by_resource[None].append([route for route in routes if not route.is_custom])
             custom_routes = (route for route in routes if route.is_custom)
             for resource, resource_routes in groupby(custom_routes, lambda route: route.resource):
@@ -218,10 +220,10 @@ class OpenApi:
     ) -> _Section:
         """Returns the section of a custom kind's version, or of all built-in kinds if `resource` is None."""
         kind = None if resource is None else resource.stored
-        # The section of a kind that has been deleted meanwhile is not cached, because nothing would remove
-        # it.
+        # Do not cache the section of a kind that has been deleted meanwhile: nothing would remove it.
         cache = self._sections.setdefault(kind, {}) if kind is None or kind in self._routes.kinds else {}
         if (media_type, resource) not in cache:
+            # An empty collector, in which `generate_paths` records the schemas that the paths refer to.
             definitions = writer.definitions()
             # The built-in kinds come first in the document. In JSON, each later section begins with a comma.
             is_first = resource is None
@@ -269,8 +271,8 @@ async def _aggregated_part(
     """Encodes an aggregated API's paths or definitions, except those in `taken`, and adds them to `taken`."""
     new = [each for each in members.items() if each[0] not in taken]
     taken.update(members)
-    # False: this is not the document's first section.
-    return await _compress(write(new, False) if new else ())
+    is_first_section = False
+    return await _compress(write(new, is_first_section) if new else ())
 
 
 def _fingerprint(routes: Sequence[RestRoute]) -> str:
@@ -302,14 +304,13 @@ async def _compress(pieces: Iterable[bytes], *, is_slow: bool = False) -> _Compr
     steps = _compression_steps(pieces)
     if is_slow:
         # `finish` runs all steps without a pause.
-        return await compute_in_thread(partial(finish, steps), "openapi")
+        return await compute_in_thread(partial(finish, steps), queue_name="openapi")
     return await run_time_sliced(steps)
 
 
 def _compression_steps(pieces: Iterable[bytes]) -> Steps[_Compressed]:
     digest = hashlib.sha256()
-    # 4 is the compression level.
-    compressor = zlib.compressobj(4, wbits=_GZIP)
+    compressor = zlib.compressobj(level=4, wbits=_GZIP)
     parts = []
     size = 0
     # An empty piece still gives one slice, so that it counts towards the next pause.

@@ -36,7 +36,7 @@ def pods_to_evict(
     Critical pods are due once no ordinary pods are left, or at `critical_at_ns`. The mirror pods of static
     pods are skipped, because the node's agent stops static pods itself.
     """
-    # `mirrored_hash` is "" for every pod that is not a mirror pod.
+    # `mirrored_hash` returns a pod's annotation kubernetes.io/config.mirror, which only mirror pods have.
     unfinished = [pod for pod in pods if not is_finished(pod) and not mirrored_hash(pod)]
     ordinary = [pod for pod in unfinished if not is_critical(pod)]
     due = ordinary

@@ -1,8 +1,10 @@
 """Describes why the scheduler's filters reject a node, with the amounts, taints, labels and pods involved.
 
 The filters return only kube-scheduler's short messages, such as "Insufficient cpu". NodeExaminer recognizes
-each message and adds the details, for `orchestra why` and for the scheduler's Event about the "nearest" node,
-which is the node that comes closest to fitting. A "shape" has the fields of a pod that affect scheduling.
+each message and adds the details. They appear in `orchestra why`, a command that explains why a pod is
+pending, and in the scheduler's Event about the "nearest" node, which comes closest to fitting.
+
+A `PodShape` is a summary of a pod for the scheduler: its requests, tolerations, node affinity and so on.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -108,9 +110,9 @@ def requirement_text(wanted: core.NodeSelectorRequirement) -> str:
 class NodeExaminer:
     """Finds each node's reasons to reject one pod. It only reads, so it may share the scheduler's state.
 
-    cycle: the scheduler's filters, and its "view", which is its model of the nodes and their pods.
+    cycle: runs the scheduler's filters for a pod. `cycle.view` is the scheduler's cache of nodes and pods.
     name_of: returns the name of a pod by its uid. If it is None, the reasons are redacted for a user who may
-        see only this pod: they have no other pod's name or rule, and no value of a node's label.
+        see only this pod: they omit other pods' names and selectors, and the values of node labels.
     space: (needed bytes, free bytes) for each node that lacks space for the pod's PersistentVolumeClaims.
     """
 
@@ -222,20 +224,21 @@ class NodeExaminer:
             names = self._names(uids)
             protocol, _, number = port
             formatted = f"{number}/{protocol}"
-            by = f" by {abbreviated_list(names, len(uids))}" if names else ""
+            by = f" by {abbreviated_list(names, total=len(uids))}" if names else ""
             yield RejectionReason("port", f"has its port {formatted} taken{by}", formatted, names)
 
     def _names(self, uids: Sequence[str]) -> list[str]:
         return sorted(filter(None, map(self._name_of, uids))) if self._name_of else []
 
     def _rule(self, violation: RuleViolation) -> RejectionReason:
-        """Describes a violated affinity, anti-affinity or spread rule.
-
-        `violation.exclusion` is a filter's result for one rule: the filter's message (`reason`), and the
-        `rule` itself, which is None if a selector is invalid. `violation.domain` is the node's value of the
-        rule's topology key, or None if the node lacks that label. `violation.count` pods in that domain match
-        the rule's pod selector (`rule.scope.selector`), and `violation.pods` has the uids of the first few.
-        """
+        """Describes a violated affinity, anti-affinity or spread rule."""
+        # violation.exclusion: a filter's record of a rule that rejects nodes. It has:
+        #   .rule: the affinity term or spread constraint, or None if a selector is invalid.
+        #   .reason: the filter's message.
+        #   .min_count: for a spread constraint, the number of matching pods in the emptiest domain.
+        # violation.domain: the node's value of the rule's topology key, or None if it lacks that label.
+        # violation.count: the number of pods in that domain that match `rule.scope.selector`.
+        # violation.pods: the uids of the first few of those pods.
         exclusion = violation.exclusion
         rule = violation.exclusion.rule
         names = self._names(violation.pods)
@@ -252,7 +255,7 @@ class NodeExaminer:
                 selector = ""
         to_selector = f" to {selector}" if selector else ""
         where = "" if key == HOSTNAME else f" in its domain {domain}"
-        pods = abbreviated_list(names, violation.count) if names else count_text(violation.count, "pod")
+        pods = abbreviated_list(names, total=violation.count) if names else count_text(violation.count, "pod")
         if violation.domain is None:
             text = f"has no label {key}, which the pod's {kind} needs"
         elif isinstance(rule, SpreadConstraint):
@@ -277,9 +280,8 @@ def _lack_of_space(wanted: int, free: int) -> RejectionReason:
     resource = "storage"
     lacking = amount_text(resource, wanted - free)
     left = amount_text(resource, max(0, free), round_up=False)
-    return RejectionReason(
-        "space", f"lacks {lacking} of disk space for new volumes ({left} free)", resource, (), wanted, free
-    )
+    text = f"lacks {lacking} of disk space for new volumes ({left} free)"
+    return RejectionReason("space", text, key=resource, asked=wanted, free=free)
 
 
 # A pod can ask for thousands of resources or ports. At most this many of each are explained.

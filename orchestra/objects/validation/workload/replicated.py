@@ -1,10 +1,10 @@
 """Validation rules that the workloads with long-running pods share.
 
-Each kind has a strategy, the class with its rules for writes. The strategies of ReplicationControllers,
-ReplicaSets, Deployments, StatefulSets and DaemonSets call these functions.
+The validation of ReplicationControllers, ReplicaSets, Deployments, StatefulSets and DaemonSets calls these
+functions.
 
-`errors.lenient` is for rules that Orchestra 0.4.0 did not enforce. A write through the REST API is rejected
-for breaking them. Other writes, such as those through Orchestra's gRPC API, only get a warning.
+A violation that is reported through `errors.lenient` rejects a write through the Kubernetes REST API. A write
+through Orchestra's own gRPC API only gets a warning, because an earlier release accepted such objects.
 """
 
 from typing import Literal, Protocol
@@ -76,15 +76,15 @@ def validate_template(errors: FieldErrors, template: core.PodTemplateSpec) -> No
 
 def validate_replicas(errors: FieldErrors, spec: _Spec) -> None:
     """Checks replicas and minReadySeconds."""
-    errors.at_least("spec.replicas", spec.replicas, 0)
-    errors.at_least("spec.minReadySeconds", spec.minReadySeconds, 0)
+    errors.at_least("spec.replicas", spec.replicas, minimum=0)
+    errors.at_least("spec.minReadySeconds", spec.minReadySeconds, minimum=0)
 
 
 def validate_status_counts(errors: FieldErrors, status: _Status, old: _Status) -> None:
     """Checks that no counter in a status is negative, and that available <= ready <= replicas."""
     negative = [field.name for field, value in status.ListFields() if isinstance(value, int) and value < 0]
     for name in negative:
-        errors.at_least(f"status.{name}", getattr(status, name), 0)
+        errors.at_least(f"status.{name}", getattr(status, name), minimum=0)
     if negative:
         return
     for name in ("fullyLabeledReplicas", "updatedReplicas", "currentReplicas"):
@@ -113,8 +113,8 @@ def validate_collision_count(errors: FieldErrors, status: object, old: object) -
 def validate_int_or_percent(errors: FieldErrors, int_or_percent: meta.IntOrString, path: str) -> int | None:
     """Checks a value such as maxSurge. Returns its number or its percentage, or None if it is invalid."""
     if not intstr.is_string(int_or_percent):
-        # `at_least` reports a number that is too small, and returns whether the number is valid.
-        return int_or_percent.intVal if errors.at_least(path, int_or_percent.intVal, 0) else None
+        is_valid = errors.at_least(path, int_or_percent.intVal, minimum=0)
+        return int_or_percent.intVal if is_valid else None
     # This is 25 for "25%", and None for a string of any other form.
     percent = intstr.percent(int_or_percent)
     if percent is None:

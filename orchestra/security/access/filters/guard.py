@@ -1,8 +1,8 @@
 """Applies access control to each gRPC call and each HTTP request of a master (a control plane server).
 
 `PortGuard` wraps the methods of a gRPC server, and `WebContext` presents an HTTP request as a call. Both use
-`run_guarded`, which authenticates the caller, applies its limits and API Priority and Fairness, authorizes
-the request, runs the handler and writes the audit record.
+`run_guarded`, which authenticates the caller, applies per-user rate limits and API Priority and Fairness,
+authorizes the request, runs the handler and writes the audit record.
 
 The `Gate` holds the state that all calls share. A right is one permission, expressed as `Attributes`, and a
 method's `AccessRule` returns the rights that a request needs. The rule `any_user` needs only authentication,
@@ -10,11 +10,13 @@ and `no_credentials` not even that.
 
 `gate.keys` has the master's cryptographic keys, and `gate.keys.trust` the cluster's security settings.
 `orchestra cluster secure` takes a cluster through several stages from OPEN (no TLS, no access control) to
-SECURE, and each master confirms the stage that it has reached. `gate.flows` is API Priority and Fairness
-("flow control"), and `gate.usage` limits each user's request rate and open streams.
+SECURE. It advances only when each master reports that it has applied the current stage. `gate.flows` is API
+Priority and Fairness ("flow control"), and `gate.usage` limits each user's request rate and open streams.
 
 An `AuthenticatedCaller` has the `identity` whose credentials were presented, the effective `user` after any
-impersonation, the `impersonation_rights` that this needs, and the caller's network address as `source`.
+impersonation, the `impersonation_rights` that this needs, and the caller's network address as `source`. It
+`is_exempt` from authorization and all limits if it is a superuser that does not impersonate, and whose
+credential never expires.
 """
 
 import asyncio
@@ -103,8 +105,8 @@ class PortGuard:
     def on_renewal(self, renew: Callable[[Tls], None]) -> None:
         """Calls `renew` whenever the master's TLS settings change.
 
-        If the server cannot apply them, `stage_max` makes this master keep reporting the stage OPEN, so that
-        `orchestra cluster secure` cannot advance the cluster.
+        If `renew` fails, this sets `keys.stage_max`, the highest stage that this master reports, to OPEN.
+        `orchestra cluster secure` then cannot advance the cluster.
         """
         keys = self._gate.keys
         current = self.tls
@@ -165,16 +167,14 @@ async def run_guarded(
         call = _GuardedCall(gate, caller, context, path, is_stream)
         CALLER.set(call)
         if caller.is_exempt:
-            # A superuser that does not impersonate, and whose credential never expires, skips authorization
-            # and all limits.
             for attributes in access_rule(request):
                 call.audit_allowed(attributes)
-            # Flow control lets a client use most of the event loop's time while no other client is active.
-            # It does not schedule this call, so it has to be told that a second client is active.
+            # Flow control throttles a client less if it is the only active one. This call bypasses flow
+            # control, so report it as activity. Another client could otherwise slow it down.
             gate.flows.pacing.note_exempt(time.monotonic())
             if classify is not None:
-                # The result is unused, but the REST API's `classify` also sets the response's headers.
-                # EVERYTHING is the right to use all verbs on all resources.
+                # Called for a side effect: in the REST API, it sets the response headers that name the
+                # FlowSchema and the priority level. EVERYTHING is the right to all verbs on all resources.
                 classify(caller.user, EVERYTHING)
             response = await (call.stream(handler, request) if is_stream else handler(request, context))
         else:
@@ -201,7 +201,7 @@ async def run_guarded(
 
 
 def _audited_code(error: Exception) -> str:
-    """Returns the status code for an exception that an HTTP server has yet to turn into an ApiError."""
+    """Returns the name of the gRPC status code to audit for an exception that is not an ApiError."""
     if isinstance(error, StoreUnavailable):
         return "UNAVAILABLE"
     if isinstance(error, TimeoutError):
@@ -255,7 +255,7 @@ class _GuardedCall(Caller):
 
     @property
     def credential(self) -> str:
-        """The ID of the `Credential` record in the store that authenticated `user`, or "" if none did."""
+        """The ID of the stored record of the token or certificate that authenticated `user`, or ""."""
         return "" if self._caller.impersonation_rights else self._caller.identity.credential
 
     @property
@@ -289,7 +289,8 @@ class _GuardedCall(Caller):
         self.is_served = True
         self._verb = rights[0].verb if rights else ""
         if not rights and AUTHENTICATED not in self.user.groups:
-            # A user that is in neither group has presented the token with which a machine joins the cluster.
+            # Only a join token (Orchestra's bootstrap token for new machines) gives a user that is neither in
+            # system:authenticated nor in system:unauthenticated.
             if UNAUTHENTICATED in self.user.groups:
                 raise Denied(f'forbidden: User "{self.user.name}" is not authenticated')
             raise Denied("a join token lets a machine join, and nothing else")
@@ -305,8 +306,8 @@ class _GuardedCall(Caller):
 
     async def _check(self, user: User, attributes: Attributes) -> None:
         if not await self._gate.allows(user, attributes):
-            # Audit the denial instead of the call. `gate.denials` limits how many denials of one user are
-            # audited per second, so that a flood of them cannot push older records out of the audit log.
+            # Audit the denial instead of the call. If the user is denied too often, `count_request` raises
+            # and no record is written, so that a flood of denials cannot push older records out of the log.
             self.audited = None
             with contextlib.suppress(TooManyRequests):
                 self._gate.denials.count_request(User(self._caller.identity.user.name), time.monotonic())
@@ -331,7 +332,7 @@ class _GuardedCall(Caller):
         if not self._gate.audit.wants(attributes):
             return
         if self._stream_rights is not None:
-            self.record(attributes, "")
+            self.record(attributes, code="")
         elif self.audited is None:
             self.audited = attributes
 
@@ -346,8 +347,8 @@ class _GuardedCall(Caller):
         gate = self._gate
         task = cast("asyncio.Task[Any]", asyncio.current_task())
         release = self.count_stream()
-        # The Gate's epoch is a counter that grows whenever a right may have been removed. The caller's is the
-        # value at its authentication, so the Gate can tell whether it has to check the stream again.
+        # The Gate increments a counter, its epoch, whenever any user may have lost a right. `_caller.epoch`
+        # is the value when the caller was authenticated. If they differ, the Gate checks the stream again.
         gate.track_stream(task, self, self._caller.epoch)
         try:
             return await handler(request, self._context)
@@ -366,15 +367,16 @@ class _GuardedCall(Caller):
 
         A role may have granted one of its rights. Its token may be bound to a pod, and may expire.
         """
-        # The exception is the stream that connects a node's agent to the control plane. Its only right,
-        # CONNECT_AGENT, comes from the node's credential and not from a role. A master that forwards this
-        # stream is a superuser that impersonates the node. `user.node` is "" unless the user is an agent.
-        is_session = (
+        # None of that can end the long-lived stream from a node agent (Orchestra's kubelet) to the control
+        # plane. It needs only the right CONNECT_AGENT, which every node has without a role. The agent may
+        # call directly, or through another master, which is a superuser and impersonates the node.
+        # `user.node` is the node's name if the user is a node agent, and otherwise "".
+        is_agent_connection = (
             self.user.node
             and (not self._caller.impersonation_rights or self.actor.is_superuser)
             and all(each.verb == CONNECT_AGENT.verb for each in self._stream_rights or ())
         )
-        return not (self._caller.is_exempt or is_session)
+        return not (self._caller.is_exempt or is_agent_connection)
 
     async def recheck(self) -> bool:
         """Authenticates and authorizes the stream's caller again, and returns whether it still passes."""
@@ -393,8 +395,8 @@ class _GuardedCall(Caller):
         usage = self._gate.usage
         user = self._caller.identity.user
         if user.node and self.depends_on_objects:
-            # Nodes have a higher limit on open streams, since they serve their pods' logs and execs. That
-            # limit must not apply to a node's watches, so they are counted for a made-up ordinary user.
+            # A node may open more streams than other users, because its agent opens one for each `kubectl
+            # logs` or `kubectl exec`. Its watches get the ordinary limit, under a made-up user name.
             user = User(f"{user.name} (watches)")
         usage.open_stream(user)
         return lambda: usage.close_stream(user)
@@ -504,7 +506,7 @@ class WebContext:
         return self._request.peer_certificate()
 
     def origin(self) -> RequestOrigin:
-        """Returns the request's connection."""
+        """Returns the object that represents the client's network connection."""
         return self._request.origin
 
     def time_remaining(self) -> None:
@@ -522,7 +524,7 @@ class WebContext:
 def is_from_browser(request: HttpRequest) -> bool:
     """Whether a web browser sent a request.
 
-    Any website can make a browser send requests from inside its user's network, or from the master's machine.
+    Such a request may come from a malicious web page, even if its source address is local or private.
     """
     return bool(
         request.header("origin")

@@ -1,8 +1,8 @@
 """The watches of a store on an external etcd cluster, served from one shared etcd stream of all keys.
 
-The newest events are kept in memory. A `WatchHub` (the "hub") holds the watches that read from there, and its
-`advance` wakes those that match new events. The built-in store uses the same class. A watch that needs older
-events reads them from etcd on its own stream until it has caught up.
+The newest events are kept in memory, and a `WatchHub` (the "hub") delivers them to the watches.
+`hub.advance()` wakes the watches that match newly added events. A watch that needs older events reads them
+from etcd on its own stream until it has caught up.
 
 A "bookmark" is a batch without events, which only reports up to which revision nothing has matched. An idle
 watch gets one after every BOOKMARK_REVISIONS revisions.
@@ -57,7 +57,8 @@ class RecentHistory:
             self._forget(self.history.revision_within(RECENT_VALUE_BYTES // 2))
 
     def _forget(self, revision: int) -> None:
-        # Compaction removes the prev_kv of the events at `revision` itself, so those are not served either.
+        # `compact` drops the events before `revision`. It keeps those at `revision` but strips their prev_kv,
+        # which a watch may need. So the oldest revision that can be served is the next one.
         revision = min(revision, self.revision)
         self.history.compact(revision)
         self.compact_revision = max(self.compact_revision, revision + 1)
@@ -80,7 +81,8 @@ class RecentHistory:
     ) -> tuple[list[Event], int | None]:
         """Returns about `limit` events of a range from `revision` on, and the revision to continue at.
 
-        That revision is None at the end of the history.
+        A revision is never split, so `limit` may be exceeded; 0 means no limit. The returned revision is None
+        at the end of the history.
         """
         return self.history.since(revision, key, range_end, limit)
 
@@ -144,7 +146,8 @@ class EtcdWatches:
                     self.recent.add(events)
                     self._advance()
             except Compacted as error:
-                # Each watch then reads from etcd itself, which reports whether its events were compacted.
+                # Skip the gap. Each watch that needs events from the gap then opens its own stream, which
+                # raises Compacted if etcd no longer has them.
                 log.warning("the watch stream fell behind etcd's compaction", oldest=error.compact_revision)
                 self.recent.jump(max(self._newest_revision(), error.compact_revision))
                 self._advance()
@@ -191,7 +194,7 @@ class EtcdWatches:
 
 
 class EtcdWatch:
-    """One watch, for one reader; implements `contract.Watch`. It buffers at most one response of etcd."""
+    """One watch of a key or a range, which one reader iterates over to get batches of events."""
 
     def __init__(self, watches: EtcdWatches, key: bytes, range_end: bytes, start: int, prev_kv: bool) -> None:
         self.key = key
@@ -269,9 +272,9 @@ class EtcdWatch:
             self._hub_watch.request_progress()
 
     def wake(self) -> None:
-        """Interrupts a reader that is catching up, after the store was closed.
+        """Makes a reader that waits on the watch's own stream fail, after the store was closed.
 
-        The stream then tries to reconnect, finds the store closed, and raises StoreUnavailable.
+        `restart` makes the stream reconnect. It then finds the store closed, and raises StoreUnavailable.
         """
         if self._stream is not None:
             self._stream.restart()

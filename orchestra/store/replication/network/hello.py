@@ -1,8 +1,8 @@
 """The client of the RPC Hello, which asks a member of the store's Raft group for its view of the cluster.
 
 The members of the group are the masters (the control plane's servers). The response has the member's cluster
-id and member id, the Raft leader that it knows, the membership and any problem of its disk. A master calls
-Hello on its first start, when it has no store yet, and later to find out whether it was removed from the
+id and member id, the Raft leader that it knows, the membership, and any problem such as a full disk. A master
+calls Hello on its first start, before it has any data, and later to find out whether it was removed from the
 group. The Raft leader calls it to find out why a follower does not respond.
 """
 
@@ -49,8 +49,8 @@ async def ask_hello(
     """Calls Hello at all addresses concurrently, and returns the response or the error of each.
 
     A member of a cluster other than `cluster` answers with PreconditionFailed; "" accepts any cluster.
-    `member` has no effect: it is sent, but the server ignores it. `tls` returns the TLS settings for an
-    address, or None for plain text.
+    `member` is a Raft member id that the request carries but the server does not use. `tls` returns the TLS
+    settings for an address, or None for plain text.
     """
     request = pb.HelloRequest(cluster=cluster, member=member)
     answers = await asyncio.gather(*(_ask(address, request, timeout_seconds, tls) for address in addresses))

@@ -6,6 +6,8 @@ path, but enters the container's root instead of building one.
 
 The parent is the spawner, the node agent's helper process that starts all containers. It has one thread, so
 Python may run in its forked child. To start containers faster, it "preforks" children before they are needed.
+
+Unlike in Kubernetes, a container may have no image. Its root is then built from the node's own files.
 """
 
 from __future__ import annotations
@@ -101,9 +103,8 @@ def _enter_directory(directory: str, *, may_be_denied: bool) -> bool:
 def begin(node: NodeRootfs | None, config: ProcessConfig) -> None:
     """Takes the first steps, which do not depend on the pod, so that a preforked process can take them early.
 
-    `node` has what the root file systems of all containers share, and is None for a process that builds none.
-    Of `config`, only the keys `base` (whether the root is an image or the node's files) and `security` are
-    read. Raises: OSError.
+    `node` is as for `run`, but None if this process builds no root file system. Of `config`, only the keys
+    `base` (whether the container has an image) and `security` are read. Raises: OSError.
     """
     _reset_signals()
     os.setsid()
@@ -129,18 +130,20 @@ def run(
     users: UserNamespace | None = None,
 ) -> None:
     """Becomes the container's program, and never returns. A failure is written to `status_fd` as JSON."""
-    # tag: a number for the container. It is stored in a resource limit that child processes inherit, so that
-    #   all of the container's processes can be found even without cgroups.
+    # tag: a number that identifies the container. `set_tag` stores it in RLIMIT_LOCKS, which the kernel
+    #   ignores and child processes inherit. So the container's processes can be found even without cgroups.
     # namespaces: (file descriptor, CLONE_NEW* flag) of each of the pod's namespaces.
     # node: the directories and mounts from which the root file systems of all containers are built.
-    # pod: the pod's own files, such as /etc/hosts. `node` and `pod` are None if the node uses no namespaces.
+    # pod: the pod's own files, such as /etc/hosts. `node` and `pod` are None on a node that runs containers
+    #   as plain processes, without Linux namespaces.
     # mount_namespace: for a command, a descriptor of the running container's mount namespace; otherwise -1.
     # stdio: the descriptors for stdin (-1 for /dev/null), stdout and stderr.
-    # begin: takes the first steps. A preforked process has taken them already, and passes a replacement.
+    # begin: is called first. A preforked process has called the default already, and passes another function.
     # users: the pod's user namespace, if it has one and this process is not in it yet.
     # The current step, which a failure's report names.
     step = "prepare"
     try:
+        # This is config["security"], or defaults with every option off if that is missing.
         security = security_of(config)
         # Not None if this process builds a root file system.
         new_root_base = node if mount_namespace < 0 and pod is not None else None
@@ -155,7 +158,8 @@ def run(
             syscalls.setns(fd, kind)
         if new_root_base is not None and pod is not None:
             step = "volumes"
-            # This mounts the new root, and only opens the volumes. `rootfs.enter` mounts them later.
+            # This mounts the new root, and returns a file descriptor and the mount settings of each volume.
+            # `rootfs.enter` mounts the volumes later.
             if users is None:
                 volumes = rootfs.build(new_root_base, pod, config)
             else:
@@ -198,6 +202,7 @@ def run(
             # `node_ids` translates the container's user and group to the ids outside of the user namespace.
             owner = users.node_ids(security) if users else (security["user"], security["group"])
             make_working_directory(directory, *owner)
+            # This does nothing unless the container has readOnlyRootFilesystem.
             rootfs.make_read_only(new_root_base, config)
         if users is not None:
             step = "user namespace"
