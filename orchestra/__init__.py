@@ -14,8 +14,8 @@ from orchestra.moved import Finder
 sys.meta_path.insert(0, Finder())
 
 # grpcio reads these variables when it is imported, so they are set here. The user's own values take
-# precedence. The system's resolver finds every name that `ping` finds, including mDNS names such as
-# raspberrypi.local.
+# precedence. "native" makes grpcio resolve host names with getaddrinfo(), which can also find mDNS names such
+# as raspberrypi.local.
 os.environ.setdefault("GRPC_DNS_RESOLVER", "native")
 # The log lines of grpcio's C core are not meant for users, and its fork hooks slow down the start of every
 # subprocess.

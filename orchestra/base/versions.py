@@ -15,6 +15,6 @@ REPORTED_VERSION: Final = f"v{KUBERNETES_VERSION}{_SEPARATOR}{orchestra.__versio
 def orchestra_version_of(kubelet_version: str) -> str:
     """Extracts Orchestra's own version from a node's `kubeletVersion`.
 
-    Up to Orchestra 0.4.0, that field had no Kubernetes version, but was just like "v0.4.0".
+    Up to Orchestra 0.4.0, that field held only Orchestra's version, such as "v0.4.0".
     """
     return kubelet_version.rpartition(_SEPARATOR)[2].removeprefix("v")

@@ -1,6 +1,6 @@
-"""Saves a pod's checkpoint in the container runtime, whose process outlives the node agent.
+"""Saves a pod's checkpoint: its state as text, from which a restarted node agent continues to run the pod.
 
-A checkpoint is the pod's state as text, from which a restarted agent continues to run the pod. Each pod has
+The container runtime stores the checkpoint, because the runtime's process outlives the agent. Each pod has
 one writer, which belongs to the object that runs the pod (`worker.py`).
 """
 
@@ -15,8 +15,8 @@ class CheckpointWriter:
         self._uid = uid
         # The checkpoint that was saved last.
         self._saved = ""
-        # The runtime keeps each container's exit for a restarted agent, until a checkpoint includes that
-        # exit. These are the containers whose exits the next checkpoint includes.
+        # The containers that have exited since the last save. The runtime reports a container's exit again to
+        # a restarted agent, unless `save_checkpoint` has told it that a checkpoint already records that exit.
         self._exited: list[str] = []
 
     def add_exit(self, container: str) -> None:

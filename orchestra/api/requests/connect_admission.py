@@ -13,8 +13,12 @@ from orchestra.security.access.calls import CALLER
 from orchestra.store.objects import ObjectStore, WriteOptions
 from orchestra.store.objects.admission.attributes import ObjectType
 
-# By subresource, the middle of the name of its options' kind, as in PodExecOptions.
-_OPTIONS: Final = {"exec": "Exec", "attach": "Attach", "portforward": "PortForward", "proxy": "Proxy"}
+_OPTIONS_KIND_SUFFIXES: Final = {
+    "exec": "ExecOptions",
+    "attach": "AttachOptions",
+    "portforward": "PortForwardOptions",
+    "proxy": "ProxyOptions",
+}
 
 
 async def review_connect(
@@ -25,7 +29,7 @@ async def review_connect(
     As in Kubernetes, a webhook's patch of the options has no effect on the stream.
     """
     kind = BY_PLURAL[plural]
-    options_type = ObjectType("v1", f"{kind.kind}{_OPTIONS[subresource]}Options")
+    options_type = ObjectType("v1", kind.kind + _OPTIONS_KIND_SUFFIXES[subresource])
     options = {
         "kind": options_type.kind,
         "apiVersion": "v1",
@@ -42,15 +46,20 @@ async def review_connect(
 async def review_stream(objects: ObjectStore, request: streams.StreamRequest) -> None:
     """Calls `review_connect` for a stream of the gRPC API.
 
-    The request has one of the fields `exec`, `attach`, `port`, `node_log` and `use`. `port` asks for a
-    connection to a port of the pod, or of the node `port.node` if that is set. `node_log` reads a node's log.
+    The request has one of the fields of the protobuf oneof `what`:
+
+    - `exec` or `attach`, as in Kubernetes;
+    - `port`, for a connection to a port of the pod, or of the node `port.node` if that is set;
+    - `node_log`, to read a node's log;
+    - `use`, which marks a Service as in use, because Orchestra can scale idle workloads to zero.
     """
     if request.HasField("use"):
-        # This stream only keeps a Service from being scaled to zero, and connects to no pod.
+        # This stream connects to no pod or node.
         return
     if request.HasField("node_log"):
         path = f"/logs/{request.node_log.path.decode(errors='replace').lstrip('/')}"
-        await review_connect(objects, "nodes", "proxy", "", request.node_log.node, {"path": path})
+        node = request.node_log.node
+        await review_connect(objects, "nodes", "proxy", namespace="", name=node, fields={"path": path})
         return
     plural = POD.plural
     name = request.pod

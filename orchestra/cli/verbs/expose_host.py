@@ -1,10 +1,11 @@
 """Implements `orchestra expose --host`, which publishes an application under a host name, with HTTPS.
 
 It creates or reuses a Service, and adds the routes to an Ingress of the same name. A "route" is one host and
-path prefix that leads to a Service. The annotation `https.CERTIFICATE` on the Ingress makes the cluster
-obtain a certificate from the "issuer" that it names: ACME (an authority such as Let's Encrypt), or CLUSTER
-(the cluster's own CA). With AUTO, the CA signs for private names such as `web.localhost`, and ACME for all
-others. `expose.py` calls this module.
+path prefix that leads to a Service. `expose.py` calls this module.
+
+The annotation `https.CERTIFICATE` on the Ingress makes the cluster obtain a certificate. Its value is the
+"issuer": `https.ACME` (an authority such as Let's Encrypt), `https.CLUSTER` (the cluster's own CA), or
+`https.AUTO`, which means CLUSTER for private names such as `web.localhost`, and ACME for all others.
 
 A `Session` is one run of the command, with the flags' values (`options`) and the API client.
 """
@@ -114,7 +115,7 @@ def with_routes(
     same_namespace = [each for each in others if each.metadata.namespace == metadata.namespace]
     for route in routes:
         for other in others:
-            # Ingresses of two different IngressClasses do not conflict. One without a class may.
+            # Two Ingresses can conflict unless both name an IngressClass and the names differ.
             if not class_of(updated) or not class_of(other) or class_of(other) == class_of(updated):
                 _check_route_is_free(route, metadata.namespace, other)
         add_route(updated, route.host, route.path, route.service, port)
@@ -164,28 +165,29 @@ async def expose_host(
     session: Session,
     changes: ChangePrinter,
     obj: "ObjectWithSpec",
-    wanted: Sequence[tuple[str, str]],
+    hosts_and_paths: Sequence[tuple[str, str]],
     new_service: Callable[[int], core.Service],
 ) -> int:
     """Creates or updates an object's Service and Ingress, waits for the routes, and returns the exit code.
 
-    `obj` is the Service, pod or workload to expose. `wanted` holds pairs of a host and a path. `new_service`
-    builds the Service for a port, if none exists. `changes` prints the results, and knows the --dry-run mode.
+    `obj` is the Service, pod or workload to expose. `new_service` builds the Service for a port, if none
+    exists. `changes` prints the results, and knows the --dry-run mode.
     """
     options = session.options
     client = session.client
     service, port, is_new = await _find_or_build_service(session, obj, new_service)
     namespace = service.metadata.namespace
     name = service.metadata.name
-    routes = [IngressRoute(host, path, name, has_tls=True) for host, path in wanted]
+    routes = [IngressRoute(host, path, name, has_tls=True) for host, path in hosts_and_paths]
     others = await _list_ingresses(session, namespace)
-    # `orchestra up`, which starts a local cluster, generates Ingresses for names under localhost. If `wanted`
-    # covers all routes of such an Ingress, it is deleted below. Otherwise it would keep those routes, because
-    # the older of two Ingresses wins a conflict.
+    # The command `orchestra up` starts a local cluster, and generates Ingresses for names under localhost.
+    # Such an Ingress is deleted below if the user now asks for all of its hosts and paths. If it stayed, it
+    # would still get their traffic, because the older of two conflicting Ingresses wins.
     replaced = [
         each
         for each in others
-        if is_made_by_up(each) and all((route.host, route.path) in wanted for route in routes_of(each))
+        if is_made_by_up(each)
+        and all((route.host, route.path) in hosts_and_paths for route in routes_of(each))
     ]
     others = [each for each in others if each not in replaced]
 
@@ -223,7 +225,10 @@ async def expose_host(
     changes.report(service, "exposed" if is_new else "unchanged")
     changes.report(ingress, outcome)
     changes.finish()
-    return 0 if options.dry_run != "none" else await wait_and_advise(session, ingress, routes, port)
+    if options.dry_run != "none":
+        return 0
+    # This waits until the routes are served, and prints their addresses.
+    return await wait_and_advise(session, ingress, routes, port)
 
 
 async def _find_or_build_service(
@@ -242,6 +247,7 @@ async def _find_or_build_service(
         if wanted.isdecimal():
             port = parse_port_number(wanted)
         elif options.target_port and not _declared_ports(obj):
+            # --target-port gives the pod's port, so the Service can use the default port for HTTP.
             port = 80
         else:
             port = choose_http_port(_declared_ports(obj), wanted, f"{kind.singular}/{metadata.name}").port
@@ -288,4 +294,5 @@ async def _list_ingresses(session: Session, namespace: str) -> Sequence[networki
     except Forbidden:
         return (await session.client.list(INGRESS, namespace)).items
     except NotFound:
+        # The masters, the cluster's API servers, run a version of Orchestra without Ingresses.
         raise OrchestraError("this cluster's masters know no Ingresses: upgrade them") from None

@@ -1,10 +1,10 @@
 """Implements `orchestra certificate list`, `retry`, `root` and `permit`, which concern HTTPS certificates.
 
 The cluster obtains certificates for Ingresses and Gateways, as cert-manager would. They come from an ACME
-authority, or for private ("home") names such as `web.localhost` from the cluster's own CA. That CA's root
-certificate has name constraints, which list the domains that it is permitted to sign for. The controller
-writes each certificate's status (a `CertificateStatus`) into an annotation of the Ingress or Gateway.
-`certificate.py` registers the commands.
+authority, or for private names such as `web.localhost` from the cluster's own CA. That CA's root certificate
+has name constraints, which list the domains that it is permitted to sign for. A controller writes each
+certificate's status (a `CertificateStatus`) into an annotation of the Ingress or Gateway. `certificate.py`
+registers the commands.
 
 A `Session` holds the positional arguments, the flags (`options`), the API client and the output of one run of
 a command. The client's `home_root` returns the root certificate of the cluster's own CA, as PEM.
@@ -61,7 +61,8 @@ def _certificate_row(obj: ApiObject, status: https.CertificateStatus, now_second
     )
     next_attempt = f"in {human_duration(status.next - now_seconds)}" if status.next > now_seconds else "now"
     is_being_issued = status.issuer and not status.problem and not status.next
-    # An ACME issuer is a URL, of which the host is shown. A certificate that the user provides has no issuer.
+    # An ACME issuer is a URL, of which the host is shown. A certificate that the user has put into the Secret
+    # has an expiry but no `issuer`, and is shown as "<other>".
     issuer = status.issuer.removeprefix("https://").partition("/")[0]
     if not issuer:
         issuer = "<other>" if status.expires else _NONE
@@ -141,18 +142,18 @@ async def _retry(session: Session) -> int:
     """Ends the back-off after a failure, by writing a new value (the time) into the retry annotation."""
     if not session.arguments:
         raise UsageError("an Ingress or a Gateway must be specified: certificate retry ingress/NAME")
-    # Gets the objects that the arguments name. `custom` allows custom kinds, which Gateway is.
+    # Gets the objects that the arguments name. They may be custom resources, because a Gateway is one.
     found = await find(session, custom=True)
-    patch = {
-        "metadata": {"annotations": {https.RETRY: format_micros(*divmod(time.time_ns(), NS_PER_SECOND))}}
-    }
+    seconds, nanos = divmod(time.time_ns(), NS_PER_SECOND)
+    patch = {"metadata": {"annotations": {https.RETRY: format_micros(seconds, nanos)}}}
     for obj in found.objects:
         metadata = obj.metadata
         if https.STATUS_ANNOTATION not in metadata.annotations:
             raise OrchestraError(f"{object_name(obj)} asks for no certificate")
-        await session.client.patch(kind_of(obj), metadata.namespace, metadata.name, patch, "merge")
+        await session.client.patch(kind_of(obj), metadata.namespace, metadata.name, patch, type="merge")
+        # The controller still keeps within the rate limits of Let's Encrypt.
         session.print_line(f"{object_name(obj)} is tried again, as soon as the authority's limits allow")
-    # Reports the arguments whose objects could not be fetched.
+    # Raises an error if `find` could not fetch some of the objects.
     found.raise_failures()
     return 0
 

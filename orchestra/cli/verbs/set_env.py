@@ -43,7 +43,7 @@ async def _set_env(session: Session) -> int:
     removals = [edit for edit in edits if "=" not in edit and edit.endswith("-")]
     variables = [
         *await _variables_from_source(session),
-        # `environment` parses each NAME=VALUE into an EnvVar.
+        # `environment` converts the strings NAME=VALUE into a list of EnvVars.
         *environment([edit for edit in edits if edit not in removals]),
     ]
     for variable in variables:
@@ -63,7 +63,8 @@ async def _set_env(session: Session) -> int:
         for container in containers_of(obj, options.containers):
             _update_container(container, variables, removed, overwrite=options.overwrite)
 
-    return await change_all(session, named, change, "env updated")
+    # `action` is printed after the name of each changed object.
+    return await change_all(session, named, change, action="env updated")
 
 
 def _read_edits_from_stdin() -> list[str]:
@@ -106,6 +107,7 @@ async def _variables_from_source(session: Session) -> list[core.EnvVar]:
                 f"two keys of {source} would both become {variable.name}: choose with --keys"
             )
         reference = getattr(variable.valueFrom, _REFERENCE_FIELD_BY_KIND[kind])
+        # In Kubernetes' protobuf messages, the field `name` is nested in `localObjectReference`.
         reference.localObjectReference.name = name
         reference.key = key
         variables[variable.name] = variable
@@ -127,7 +129,7 @@ def _update_container(
 
 
 async def _list_variables(session: Session, named: Sequence[str]) -> int:
-    # The objects that the arguments or flags name. Those that cannot be fetched are reported at the end.
+    # Gets the objects that the arguments or flags name.
     found = await find_targets(session, named)
     for obj in found.objects:
         for container in containers_of(obj, session.options.containers):
@@ -136,6 +138,7 @@ async def _list_variables(session: Session, named: Sequence[str]) -> int:
                 session.print_line(
                     await _describe_variable(session, obj.metadata.namespace or session.namespace, variable)
                 )
+    # Raises an error if some of the objects could not be fetched.
     found.raise_failures()
     return 0
 
@@ -171,13 +174,13 @@ SET_ENV_COMMAND = Command(
     "Update or list the variables of a pod template: NAME=VALUE sets, NAME- removes.",
     f"{TARGETS_USAGE} NAME_1=VAL_1 ... NAME_N- [options]",
     (
-        # The flags of all `set` commands, such as --all, --dry-run and --filename, and then --containers.
+        # The flags that all `set` commands share, such as --all, --dry-run and --filename.
         *FLAGS,
         CONTAINERS,
         Flag(
             "env",
             "NAME=VALUE, or - to read such lines from standard input; may be repeated.",
-            "e",
+            short="e",
             # An "array" flag may be repeated. A "list" flag is also split at commas.
             type="array",
         ),

@@ -1,8 +1,8 @@
 """The methods of `Client` for API discovery, and the helpers that its calls need for custom resources.
 
 A master is an API server. A definition is a CustomResourceDefinition (CRD). An `Endpoint` is the gRPC channel
-to one master, and `endpoint.objects` is its stub of the service for API objects. `write` tells the connection
-that a call changes something, so that it is not retried if it may have been executed.
+to one master, and `endpoint.objects` is the gRPC stub with RPCs such as Get and Kinds. `write` tells the
+connection that a call changes something, so that it is not retried if it may have been executed.
 """
 
 import asyncio
@@ -75,8 +75,8 @@ class KindCalls:
 
     def _remember_if_definition(self, written: ObjectOrAnyT, dry_run: bool) -> ObjectOrAnyT:
         """Remembers the written object if it is a CRD, for `_await_definition`. Returns that object."""
+        # Comparing names, unlike `isinstance`, avoids importing the CRD's protobuf module for every write.
         if type(written).__name__ == CUSTOM_RESOURCE_DEFINITION.kind and not dry_run:
-            # Message classes are imported lazily. `isinstance` would import this one for any written object.
             spec = cast("apiextensions.CustomResourceDefinition", written).spec
             for version in spec.versions:
                 if version.served:
@@ -110,6 +110,7 @@ class KindCalls:
                 await asyncio.sleep(backoff.next_ms() / 1000)
         self._definitions.pop((api_version, kind), None)
         if problem:
+            # The error's `kind` names the missing resource. A CRD's name, PLURAL.GROUP, does that.
             raise NotFound(f'the definition "{name}" is not established: {problem}', kind=name)
 
     async def _naming_conflict(self, name: str) -> str:
@@ -127,5 +128,5 @@ def explain_old_master_error(error: Exception) -> Exception:
     return error
 
 
-# An alias for programs that use the name of an earlier release.
+# The function's name in an earlier release, which users' programs may still import.
 explained = explain_old_master_error

@@ -1,4 +1,4 @@
-"""Finds the firewall chains of a machine that drop packets by default, and suggests commands to open them.
+"""Finds a machine's firewall chains that drop packets by default, and suggests commands to allow traffic.
 
 `orchestra doctor` (which diagnoses problems) and `orchestra fleet up` (which installs a cluster on several
 hosts) use it to explain why pods or other hosts cannot reach a machine. It reads the text of the rules with
@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 from orchestra.hosts.doctor.purpose import WEB_PORTS, RolePort
 
-# Maps a text that occurs in a table to the tool that this text identifies as the table's manager.
-_OWNERS = {"ufw-before": "ufw", "firewalld": "firewalld", "DOCKER-USER": "Docker"}
+# A table whose rules contain one of these keys is taken to be managed by the corresponding tool.
+_OWNER_BY_MARKER = {"ufw-before": "ufw", "firewalld": "firewalld", "DOCKER-USER": "Docker"}
 # Matches a rule for pods: by their network interfaces (orch*), or by a range that covers the default pod
 # CIDR.
 _POD_RULE = re.compile(r"\borch[*+]|\b10\.244\.0\.0/16|\b10\.0\.0\.0/8")
@@ -63,8 +63,8 @@ def find_dropping_chains(nft: Iterable[str], iptables: Sequence[str]) -> tuple[F
 
 def _firewall(table: str, tool: str, hook: str, chain: str) -> FirewallChain:
     """Describes a dropping chain. `table` is the text of its table, and `tool` is the default owner."""
-    owner = next((owner for marker, owner in _OWNERS.items() if marker in table), tool)
-    # Docker manages only the forward chain of the table that it shares with the user's own rules.
+    owner = next((owner for marker, owner in _OWNER_BY_MARKER.items() if marker in table), tool)
+    # Docker adds rules to a table's forward chain, but does not manage the input chain of that table.
     if (owner, hook) == ("Docker", "input"):
         owner = tool
     ranges = [

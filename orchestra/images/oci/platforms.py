@@ -5,7 +5,7 @@ Source: the OCI image specification, image-index.md.
 
 from typing import Final, NamedTuple
 
-# Architecture names of uname(2) and of Debian that differ from Go's, with Go's name and the implied variant.
+# Maps an architecture's name in uname(2) or Debian to Go's name and the CPU variant, where the names differ.
 _ALIASES: Final = {
     "x86_64": ("amd64", ""),
     "x86-64": ("amd64", ""),

@@ -22,9 +22,9 @@ class HelloResponder:
     def hello(self) -> pb.HelloResponse:
         """Returns the cluster as `member` knows it, or an empty response if a new master has no `member` yet.
 
-        Raises: Unavailable while a master that has run before is opening its store. An empty response would
-        mean that this master is new. A caller that has lost its disk could then start as a founding member of
-        a cluster that already exists.
+        Raises: Unavailable while a master that has run before is opening its store. It must not send an empty
+        response then, because that says "I belong to no cluster yet". A caller that has lost its disk could
+        then wrongly start as an initial member of a new Raft group, although the group already exists.
         """
         if self.member is not None:
             return _answer(self.member)
@@ -36,12 +36,13 @@ class HelloResponder:
 def _answer(member: Member) -> pb.HelloResponse:
     """Returns the response of a master whose store is open.
 
-    The leader reports only the committed list of members. A caller that is missing from the leader's list
-    shuts down permanently, which must not happen for a removal that may never be committed.
+    The Raft leader reports its committed list of members, and any other member its latest list. The reason is
+    that a caller shuts down permanently if the leader's response does not list it. The leader's latest list
+    may already omit a member whose removal is never committed.
     """
-    # The state of the Raft algorithm. `node` is this member's id, and `commit` its commit index.
-    core = member.core
-    leads = core.leader == core.node
+    raft = member.core
+    # `raft.node` is this member's id, and `raft.commit` is its commit index.
+    is_leader = raft.leader == raft.node
     # The problem of this member's disk, or None. It has a code such as DiskFull (`reason`), and a sentence
     # for users (`problem`).
     condition = member.disk_condition()
@@ -52,6 +53,6 @@ def _answer(member: Member) -> pb.HelloResponse:
         member=int(member.member_id, 16),
         leader=member.leader,
         configuration=configuration_to_wire(
-            core.configuration_at(core.commit) if leads else core.configuration
+            raft.configuration_at(raft.commit) if is_leader else raft.configuration
         ),
     )

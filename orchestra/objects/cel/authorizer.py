@@ -53,9 +53,10 @@ class AccessDecision(Opaque):
 class Authorizer(Opaque):
     """The value of a variable of the type AUTHORIZER.
 
-    Evaluation is synchronous, so `decide` cannot await a decision. Instead it may raise an exception, which
-    aborts the evaluation. The code that supplied `decide` catches it, awaits the decision, and evaluates the
-    expression again. That happens rarely, because CEL's cost limit allows only two checks per expression.
+    Evaluation is synchronous, but authorization may need I/O. If `decide` does not have the decision yet, it
+    raises an exception, which aborts the evaluation. The code that supplied `decide` catches it, awaits the
+    decision, and evaluates the expression again. The repetitions are few, because each check is so costly
+    that Kubernetes' cost limit for an expression allows only two.
     """
 
     type_name = AUTHORIZER.name
@@ -64,7 +65,10 @@ class Authorizer(Opaque):
     service_account: tuple[str, str] | None = None
 
     def resource_check(self, access_check: AccessCheck) -> "ResourceCheck":
-        """Returns the value of `authorizer.requestResource`, a variable of the type RESOURCE_CHECK."""
+        """Builds the value of Kubernetes' CEL variable `authorizer.requestResource`.
+
+        `access_check` names the resource, namespace and name of the request that is being admitted.
+        """
         return ResourceCheck(self.decide, access_check)
 
 

@@ -29,9 +29,9 @@ if TYPE_CHECKING:
 
 _GROUP: Final = "apiextensions.k8s.io"
 _VERSIONS: Final = ("v1", "v1beta1")
-# The most JSON objects and lists in a response. This limits memory use: parsing turns the text `{}` or `[]`
-# into a Python object of about twenty times its size.
-_CONTAINERS_MAX: Final = 2 * DOCUMENT_VALUES_MAX
+# The most JSON objects and lists in a response: twice the limit on JSON values in one API object. It is
+# checked before parsing, because a response that is full of `{}` would take far more memory than its text.
+_OBJECTS_AND_LISTS_MAX: Final = 2 * DOCUMENT_VALUES_MAX
 # The most characters of a webhook's error message that are passed on.
 _MESSAGE_LENGTH_MAX: Final = 2048
 
@@ -85,10 +85,12 @@ class ConversionReview:
 
     def _parse_response(self, response_body: bytes) -> list[Any]:
         """Validates the response's envelope, and returns its `convertedObjects`."""
-        if response_body.count(b"{") + response_body.count(b"[") > _CONTAINERS_MAX:
-            raise ConversionError(f"failed: its answer has more than {_CONTAINERS_MAX} objects and lists")
+        if response_body.count(b"{") + response_body.count(b"[") > _OBJECTS_AND_LISTS_MAX:
+            raise ConversionError(
+                f"failed: its answer has more than {_OBJECTS_AND_LISTS_MAX} objects and lists"
+            )
         try:
-            # This is `json.loads`, but in a worker thread it lets other threads run meanwhile.
+            # `large_json.loads` is like `json.loads`, but avoids holding the GIL for a whole large document.
             review = _as_dict(large_json.loads(response_body.decode(errors="replace")))
         except (ValueError, RecursionError) as error:
             raise ConversionError(f"failed: its answer is not JSON: {error!s:.200}") from None
@@ -114,9 +116,9 @@ class ConversionReview:
         """Validates the webhook's result for `obj`, and returns a converted copy. Raises: BadRequest."""
         if not isinstance(document, dict):
             raise BadRequest("it is no JSON object")
-        # Check the limits on size and depth without the metadata, because managedFields is as large as the
-        # content, and a few levels deeper.
-        check_depth_and_size(document | {"metadata": None}, "it", DOCUMENT_VALUES_MAX)
+        # The metadata is left out of this check, because managedFields is as large as the content, and a few
+        # levels deeper. `subject` is the word by which the error message refers to the document.
+        check_depth_and_size(document | {"metadata": None}, subject="it", values_max=DOCUMENT_VALUES_MAX)
         for label, field, wanted in (
             ("groupVersion", "apiVersion", self._desired_api_version),
             ("kind", "kind", obj.kind),
@@ -143,7 +145,7 @@ class ConversionReview:
 def _object_json(obj: "custom.CustomObject") -> bytes:
     """Returns an object's JSON as clients see it, with apiVersion and kind."""
     head = json.dumps({"apiVersion": obj.apiVersion, "kind": obj.kind}).encode()
-    # The store keeps managedFields in a packed form, which `with_expanded_fields` undoes.
+    # The store keeps managedFields in a compact encoding. `with_expanded_fields` restores the normal form.
     return b"%b,%b" % (head[:-1], json_of(type(obj), with_expanded_fields(obj).SerializeToString())[1:])
 
 
@@ -160,8 +162,8 @@ def _copy_labels_and_annotations(metadata: meta.ObjectMeta, returned_metadata: d
         decoded = decode(meta.ObjectMeta, {field: returned_metadata.get(field)})
         errors = FieldErrors()
         validate(errors, getattr(decoded.message, field), f"metadata.{field}")
-        # `problems` are the values that could not be decoded. `violation` puts a prefix before their paths.
-        violations = [problem.violation("metadata") for problem in decoded.problems] + errors.violations
+        # `problems` are decoding errors. Their field paths, such as "labels", lack the leading "metadata".
+        violations = [each.violation(prefix="metadata") for each in decoded.problems] + errors.violations
         if violations:
             raise BadRequest(f"invalid metadata: {violations[0]}")
         values.clear()

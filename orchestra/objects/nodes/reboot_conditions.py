@@ -1,8 +1,9 @@
 """The Node conditions CanReboot and RebootRequired, for node reboots that the control plane coordinates.
 
 The agent (the node daemon, like the kubelet) writes the conditions, and the reboot controller and the command
-line read them. An agent that is not allowed to reboot its machine reports neither condition. Each request to
-reboot has an id, so that its failure is not confused with that of an earlier request.
+line read them. An agent may reboot its machine if it runs as a systemd service or has the flag
+--reboot-command. Otherwise it reports neither condition. Each request to reboot has an id, so that its
+failure is not confused with that of an earlier request.
 """
 
 from typing import Final
@@ -17,6 +18,7 @@ REBOOT_CONDITIONS: Final = (CAN_REBOOT, REBOOT_REQUIRED)
 
 def why_cannot_reboot(node: core.Node) -> str:
     """Returns why the node's agent cannot be told to reboot, or "" if it can."""
+    # The status does not matter: False only means that an earlier reboot has failed.
     if any(each.type == CAN_REBOOT for each in node.status.conditions):
         return ""
     return "its agent may not reboot the machine: run it as systemd's unit, or with --reboot-command"

@@ -12,7 +12,7 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.pb import core
 
 _ENFORCE_MOUNTABLE = "kubernetes.io/enforce-mountable-secrets"
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The descriptions for `explain` and OpenAPI: type name -> field name -> text. The field "" is the whole type.
 DOCS = {
     "ServiceAccount": {
         "": "The API identity of the pods that name it in spec.serviceAccountName. RoleBindings grant it "

@@ -4,12 +4,13 @@ from typing import Final
 
 from orchestra.pb import batch
 
-# This finalizer keeps a pod until its Job has counted it.
+# This finalizer keeps a pod until the Job's status has counted it as succeeded or failed.
 TRACKING_FINALIZER: Final = "batch.kubernetes.io/job-tracking"
 NAME_LABEL: Final = "batch.kubernetes.io/job-name"
 UID_LABEL: Final = "batch.kubernetes.io/controller-uid"
 # The key of both the label and the annotation that hold a pod's completion index.
 INDEX: Final = "batch.kubernetes.io/job-completion-index"
+# Pod annotations for backoffLimitPerIndex: the counted and the ignored failures of the index's earlier pods.
 INDEX_FAILURES: Final = "batch.kubernetes.io/job-index-failure-count"
 INDEX_IGNORED_FAILURES: Final = "batch.kubernetes.io/job-index-ignored-failure-count"
 SCHEDULED_AT: Final = "batch.kubernetes.io/cronjob-scheduled-timestamp"

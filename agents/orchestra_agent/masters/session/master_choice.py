@@ -11,11 +11,11 @@ once it has received the complete initial snapshot of the node's objects.
 In a small cluster the agent normally connects to the leader, to which the other masters redirect it. After
 losing a session, the agent retries the same master at once, because its process may only have restarted, and
 then tries the others. If the lost master is still the leader and only this agent cannot reach it, another
-master relays the session to it.
+master acts as a proxy ("relay") between the two.
 
 In a large cluster (above 100 nodes) every master accepts connections and relays their sessions to the leader.
 The agent chooses a master at random, and stays with it as long as it works. The leader announces this mode
-with a `Pace` message, which also has a slower keep-alive. See docs/sessions.md.
+with a `Pace` message, which holds a longer interval and timeout for the connection's keep-alive pings.
 """
 
 import random
@@ -43,8 +43,9 @@ _CONNECT_S: Final = 3.0
 # The connect timeout if there is only one master. The handshake may queue behind those of a thousand agents.
 _CONNECT_SINGLE_MASTER_S: Final = 10.0
 # When a master of a large cluster dies, all its agents reconnect together, and their TLS handshakes queue up.
-# Giving up or dialling a second master would only add handshakes. So an agent allows for this many seconds of
-# queuing for each second by which the ping timeout in `Pace` exceeds the default one.
+# Giving up or dialling a second master would only add handshakes, so the agent waits longer. It estimates the
+# queuing time from the ping timeout in `Pace`, which is longer in larger clusters. For example, a ping
+# timeout of 2 seconds above the default gives 2 * 6 seconds.
 _HANDSHAKE_QUEUE_FACTOR: Final = 6
 # The largest number of master addresses to remember.
 _KNOWN_MAX: Final = 32
@@ -73,8 +74,8 @@ class MasterChooser:
         self.is_large_cluster = False
         self.keepalive = AGENT_KEEPALIVE
         # True until the agent has had a session or has chosen a master at random. It is sent in the Register
-        # message. To spread its agents over the masters, a large cluster refuses such a registration and
-        # sends the masters' addresses, for `choose_at_random`.
+        # message. If it is True, the leader of a large cluster rejects the registration and returns all
+        # masters' addresses. The agent then calls `choose_at_random`, so that agents spread over the masters.
         self.may_choose_master = True
         # Streams in a row that have ended on the same connection before their initial snapshot was complete.
         self._stream_failures = 0
@@ -91,14 +92,14 @@ class MasterChooser:
         self._attempted = ""
         # The address that accepted a connection last.
         self._last_connected = ""
-        # Whether `_attempted` came from a redirect or a lost session, and not from the round-robin.
+        # Whether `_attempted` came from `_next_address`, and not from the round-robin.
         self._is_targeted = False
-        # `lost_master`, if another master has redirected the agent back to it and it is not `unreachable`.
-        # It is probably just busy. No other master is dialled in parallel with it, because that one would
-        # always answer first.
+        # Equals `lost_master` if another master has redirected the agent back to it, unless it is in
+        # `unreachable`. Such a leader is probably alive but busy, so the agent dials it alone. An idle master
+        # that was dialled in parallel would connect first, and end the attempt to reach the leader.
         self._slow_leader = ""
-        # True if the agent was redirected to `lost_master`, but a master that it dialled in parallel answered
-        # first. `lost_master` may just be slow, so the agent does not ask for a relay to it yet.
+        # True if the agent dialled the target of a redirect, but another master, dialled in parallel,
+        # connected first. The target is now `lost_master`. It may only be slow, so no relay is requested yet.
         self._may_be_slow = False
         # The addresses of all masters, as a master sent them last.
         self.announced: Sequence[str] = ()
@@ -159,9 +160,9 @@ class MasterChooser:
         return 0 if synced else self._no_answer_backoff.next_ms()
 
     def on_switch(self, address: str, other: str) -> None:
-        """Records that the session moves from the master at `address` to `other`, which has answered.
+        """Records that the agent replaces its connection to `address` by an open connection to `other`.
 
-        Either the first master has gone silent, or it was a relay and the leader can be reached again.
+        This happens if `address` has stopped responding, or if it was a relay and `other` is the leader.
         """
         self.lost_master = self._relayed_to or address
         self._may_be_slow = False
@@ -178,7 +179,7 @@ class MasterChooser:
         return self._attempted
 
     def fallback_addresses(self, address: str) -> Sequence[str]:
-        """Returns the addresses to dial in parallel if `address` is slow, in order of preference."""
+        """Returns the addresses to dial in parallel if `address` is slow to connect, the best first."""
         if self._is_targeted and address == self._slow_leader:
             return ()
         start = self._round_robin_index % len(self._known)
@@ -226,13 +227,11 @@ class MasterChooser:
         self._startup_extra_seconds = min(self._startup_extra_seconds + 1, _STARTUP_EXTRA_SECONDS_MAX)
         return wait_ms
 
-    def welcome_timeout_seconds(self, usual: float) -> float:
-        """Returns how long to wait for the answer to a Register message. `usual` is for a small cluster."""
-        return (
-            _LARGE_CLUSTER_WELCOME_SECONDS
-            if self.is_large_cluster
-            else usual * (1 + self._startup_extra_seconds)
-        )
+    def welcome_timeout_seconds(self, small_cluster_seconds: float) -> float:
+        """Returns how long to wait for the answer to a Register message."""
+        if self.is_large_cluster:
+            return _LARGE_CLUSTER_WELCOME_SECONDS
+        return small_cluster_seconds * (1 + self._startup_extra_seconds)
 
     def on_connected(self, address: str) -> None:
         """Records the address that was the first to accept a connection."""
@@ -261,6 +260,8 @@ class MasterChooser:
         self.may_choose_master = False
         self.unreachable.discard(address)
         if relayed_to:
+            # The agent periodically dials the addresses in this set, and leaves the relay once the leader
+            # answers.
             self.unreachable.add(relayed_to)
 
     def on_synced(self) -> None:
@@ -296,7 +297,10 @@ class MasterChooser:
         )
 
     def on_refusal(self, retry_after_ms: int) -> int:
-        """Handles a master that refuses the agent or knows no leader. Returns the delay before a retry."""
+        """Handles a master that refuses the agent or knows no leader. Returns the delay before a retry.
+
+        `retry_after_ms` is the delay that the master asks for. A short one is replaced by the back-off.
+        """
         if self.is_large_cluster:
             # This master may be cut off from the others, so try a different one.
             self._next_address = ""

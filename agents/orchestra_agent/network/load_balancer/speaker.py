@@ -3,17 +3,17 @@
 `announcer.py` starts a *speaker*, as MetalLB calls it, on each link that has such addresses. The speaker
 drives the election (`election.py`) in which the node agents choose one *holder* for each address. They do so
 by sending *advertisements* to each other, while an *announcement* is a gratuitous ARP or NDP message to the
-link's other machines. A *sibling* is another agent on this machine.
+link's other machines.
 
-`Blocks` is a set of addresses, stored as a dict from a prefix (an address without its last byte) to a bitmap.
-Bit N stands for the address with that prefix and the last byte N. `add` sets bits in one prefix's bitmap.
+`Blocks` is a set of addresses, stored as a dict from a prefix (an address without its last byte) to a bitmap
+of last bytes. For example, 10.0.0.5 is bit 5 of the bitmap for 10.0.0. `add` sets bits in one such bitmap.
 
 `Election` is a state machine without I/O. `elapse` advances its clock, `wait_ms` is the time until its `step`
 has something to do, and `step` returns what to announce and to advertise.
 
-The speaker has a thread of its own, so that a busy event loop does not look like a dead node. The kernel
-keeps forwarding an address's traffic meanwhile, and a takeover would needlessly break the clients'
-connections.
+The speaker has a thread of its own, so that it keeps advertising while the agent's event loop is busy.
+Otherwise another node would take over this node's addresses, and so break the clients' connections. That
+would be needless, because the kernel forwards their packets without the agent.
 """
 
 import asyncio
@@ -61,8 +61,9 @@ class SpeakerStatus(NamedTuple):
 class Speaker:
     """The speaker of one link. Its thread starts as soon as the object is created.
 
-    `changed` is called on the event loop when `status` or `error` has changed. `alarm` is called when another
-    holder seems unreachable, so that the agent tests its paths to the other nodes at once. Raises: OSError.
+    `changed` is called on the event loop when `status` or `error` has changed. `alarm` is called there when
+    another node that holds addresses seems to be down. The agent then checks at once which nodes it can still
+    reach. Raises: OSError.
     """
 
     def __init__(self, link: Link, changed: Callable[[], None], alarm: Callable[[], None]) -> None:
@@ -87,7 +88,8 @@ class Speaker:
         # Only the thread uses the remaining fields.
         # The argument is this speaker's random identity in the election.
         self._election = Election(int.from_bytes(os.urandom(8)))
-        # The addresses whose gratuitous ARP or NDP message is due, and is delayed by _BURST.
+        # The addresses that still have to be announced. `_announce_some` takes up to _BURST of them at a
+        # time.
         self._unannounced: Blocks = {}
         # The addresses without a holder, at each of the last updates of `status`.
         self._unheld: deque[Blocks] = deque([{}], maxlen=_UNHELD_SAMPLES)
@@ -171,6 +173,8 @@ class Speaker:
                 self._report(known)
 
     def _receive(self) -> None:
+        # A sibling is another agent on this machine. Its messages arrive over loopback, so they do not prove
+        # that the link works.
         for advertisement, is_sibling in self._sockets.advertisements():
             self._election.handle_advertisement(advertisement, is_sibling=is_sibling)
         # The queries are ARP requests and NDP neighbour solicitations.
@@ -187,9 +191,9 @@ class Speaker:
         output = self._election.step()
         for prefix, bits in output.announce.items():
             add(self._unannounced, prefix, bits)
-        # Announce before advertising, in case another agent also holds the address and wins the conflict.
-        # That agent announces in response to our advertisement, so its MAC address replaces ours in the ARP
-        # and NDP caches of the other machines.
+        # Other machines keep the MAC address from the last announcement that they receive. If another agent
+        # holds the same address and wins the conflict, it reacts to our advertisement with an announcement.
+        # Ours must come before that one, so announce first and advertise afterwards.
         if self._unannounced:
             self._announce_some()
         if output.advertisement is not None:

@@ -1,12 +1,12 @@
-"""Gives an agent that runs as an ordinary user its user namespace and its pod network, if the machine allows.
+"""Sets up a user namespace and a pod network for a node agent that runs as an ordinary user, if possible.
 
 The command `orchestra agent` calls `enter_namespaces` before anything else. The agent enters the user
 namespace, but stays in the machine's network. Its pod network is in a separate network namespace, which it
 shares with the user's other agents of the same cluster.
 
 A helper process, the holder (`namespace_holder.py`), keeps both namespaces alive and passes them to each
-agent over an abstract Unix socket. The first agent starts it. The spawner is the parent process of an agent's
-containers, and outlives the agent. The masters are the cluster's control-plane servers.
+agent over an abstract Unix socket. The first agent starts it. The spawner is the process that starts an
+agent's containers. It keeps running while the agent restarts. The masters are the control-plane servers.
 """
 
 import asyncio
@@ -36,8 +36,7 @@ from orchestra_agent.settings import AgentSettings
 
 log = get_logger("agent.network")
 
-# The id of the pod network for clusters that may span several machines. As a command-line argument, it tells
-# the holder to forward the UDP port of the VXLAN tunnel between the nodes into the network namespace.
+# The id of the one pod network that has a VXLAN tunnel to other machines (see `_network_id`).
 _TUNNEL: Final = "tunnel"
 # The maximum length of a network's id.
 _NETWORK_ID_CHARS: Final = 8
@@ -85,8 +84,8 @@ def enter_namespaces(settings: AgentSettings) -> None:
         return
     netns.pod_network.unavailable_reason = rootless.why_no_network()
     if netns.pod_network.unavailable_reason or settings.network == HOST:
-        # There will be no pod network (with HOST, pods share the machine's network). So only enter a user
-        # namespace: that of the running spawner for this data directory, or else a new one.
+        # There will be no pod network (with HOST, pods share the machine's network), so no holder is needed.
+        # This joins the user namespace of this agent's spawner if one is running, and otherwise creates one.
         user_namespace.enter_for(settings.data_dir)
         return
     _holder.uid = os.geteuid()
@@ -106,6 +105,7 @@ def enter_namespaces(settings: AgentSettings) -> None:
             # The user has no subordinate ids in /etc/subuid, or lacks the programs that map them.
             raise user_namespace.UserNamespaceUnavailable(why)
         os.umask(FILES_UMASK)
+        # The lock fails if another agent is using this data directory.
         with locked(settings.data_dir):
             id_file.write_text(_holder.network_id)
         _connect_to_holder()
@@ -119,8 +119,9 @@ def enter_namespaces(settings: AgentSettings) -> None:
 def _network_id(settings: AgentSettings) -> str:
     """Returns the id of the pod network that this agent shares with the user's other agents.
 
-    Each cluster that is entirely on loopback has its own network. All other clusters share one network,
-    because the machine's UDP port for VXLAN can be forwarded into only one network namespace.
+    If the node's address is a loopback address, the cluster is confined to this machine, and gets a network
+    of its own. If no address is configured, the masters' addresses decide. All other clusters share the
+    network _TUNNEL, because the machine's UDP port for VXLAN can be forwarded into only one namespace.
     """
     # `is_loopback` expects an address with a port, so the node's address gets an arbitrary port.
     addresses = [host_port(settings.address, 1)] if settings.address else settings.masters
@@ -146,7 +147,8 @@ def _connect_to_holder() -> None:
                 if message:
                     _adopt_namespaces(message.decode(errors="replace"), *namespaces)
                     _holder.connection = connection.dup()
-                    # A new spawner inherits the connection, and so keeps the holder running for its pods.
+                    # A new spawner inherits the file descriptors in this list. Its copy of the connection
+                    # keeps the holder running for the pods after the agent has exited.
                     launcher.HELD_BY_SPAWNER[:] = [_holder.connection.fileno()]
                     return
             except OSError as error:
@@ -167,13 +169,14 @@ def _start_holder(connection: socket.socket) -> None:
         if not _is_in_user_namespace():
             with open(user_namespace.create(), "rb", buffering=0) as namespace:
                 user_namespace.enter(namespace.fileno())
-        # `is_rootless` means that the agent already has the network namespace, from an earlier holder.
+        # `is_rootless` is true once `pod_network.fd` is set, that is, when a holder is being restarted.
         network_fd = os.dup(netns.pod_network.fd) if netns.pod_network.is_rootless else netns.create()
         try:
             fds = (listener.fileno(), network_fd)
             argv = [sys.executable, "-P", "-m", "orchestra_agent.network.rootless.namespace_holder"]
             argv += map(str, fds)
             if _holder.network_id == _TUNNEL:
+                # This argument makes the holder forward the machine's UDP port for VXLAN into the namespace.
                 argv.append(_TUNNEL)
             null = subprocess.DEVNULL
             # The holder outlives this agent, so it must not keep the agent's output open. The call returns as
@@ -206,8 +209,8 @@ def _adopt_namespaces(message: str, user_fd: int, network_fd: int) -> None:
             raise OSError(message)
         if not pod_network.is_rootless:
             pod_network.fd = os.dup(network_fd)
-            # slirp4netns connects the network namespace to the machine's network. Outgoing VXLAN packets use
-            # `uplink.ADDRESS`, the address of its tap device in the namespace, as their source address.
+            # The source address of outgoing VXLAN packets. They leave the namespace through the tap device of
+            # slirp4netns (a user-space NAT), and `uplink.ADDRESS` is that device's address.
             pod_network.tunnel_source = uplink.ADDRESS if _holder.network_id == _TUNNEL else None
 
 

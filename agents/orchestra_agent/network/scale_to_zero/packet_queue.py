@@ -1,8 +1,9 @@
-"""A netfilter queue (NFQUEUE), in which the kernel keeps packets until the agent gives a verdict on each.
+"""A netfilter queue (NFQUEUE), in which the kernel keeps each packet until the node agent gives a verdict.
 
-`packet_holder.py` uses it to hold the packets for Services that are scaled to zero. A packet stays in the
-kernel with its device and its addresses. So when it continues, firewalls and NetworkPolicies treat it like
-any other. When the socket closes, the kernel drops the packets that are still queued.
+Orchestra can scale an idle Service's workload to zero. `packet_holder.py` uses this queue to hold the packets
+for such a Service until it has a pod again. A packet stays in the kernel with its device and its addresses.
+So when it continues, firewalls and NetworkPolicies treat it like any other. When the socket closes, the
+kernel drops the packets that are still queued.
 
 A `NetworkLayout` describes the node's pod network. It has the name of the node's nftables table, and for each
 IP family the IP version and the address of the pods' gateway.
@@ -70,10 +71,11 @@ _NFTA_TARGET_INFO = 3
 _COPIED_BYTES: Final = 256
 # IPv6's hop-by-hop options, routing, and destination options headers.
 _EXTENSION_HEADERS: Final = (0, 43, 60)
-# Other programs number their queues from 0, so these start far above. Several nodes may share a machine, so
-# each picks its first number from a range of size _NUMBERS, and tries _ATTEMPTS consecutive numbers.
+# Other programs number their queues from 0, so Orchestra's numbers start far above.
 _FIRST_NUMBER = 0x4F52
-_NUMBERS = 8192
+# Several nodes may share a machine, so each adds its own offset, below this limit, to _FIRST_NUMBER.
+_OFFSET_LIMIT = 8192
+# How many consecutive queue numbers a node tries.
 _ATTEMPTS = 64
 _BUFFER_BYTES: Final = 4 << 20
 
@@ -82,9 +84,9 @@ class PacketVerdict(IntEnum):
     """What the kernel does with a queued packet: NF_DROP, NF_ACCEPT or NF_REPEAT."""
 
     DROP = 0
-    # The packet continues without DNAT.
+    # The packet skips the node's DNAT rules for Services, and is routed to its original destination.
     PASS = 1
-    # The packet traverses the node's rules for Services again.
+    # The packet traverses those rules again, so that they can send it to a pod.
     REPEAT = 4
 
 
@@ -94,8 +96,8 @@ class PacketQueue(Netlink):
     def __init__(self, layout: NetworkLayout) -> None:
         super().__init__(NETFILTER)
         try:
-            # Any number that differs between nodes would do. `route_metric` is derived from a random node id.
-            self._bind(_FIRST_NUMBER + layout.names.route_metric % _NUMBERS)
+            # `route_metric` is used here only because it is a number that differs from node to node.
+            self._bind(_FIRST_NUMBER + layout.names.route_metric % _OFFSET_LIMIT)
             # Makes the socket non-blocking, for `receive_pending`.
             self.start_receiving(_BUFFER_BYTES)
         except OSError:
@@ -107,8 +109,8 @@ class PacketQueue(Netlink):
         settings = (
             encode_attribute(_NFQA_CFG_CMD, struct.pack("!BxH", _NFQNL_CFG_CMD_BIND, 0))
             + encode_attribute(_NFQA_CFG_PARAMS, struct.pack("!IB", _COPIED_BYTES, _NFQNL_COPY_PACKET))
-            # The queue is longer than the agent's own limit on held packets. So at that limit, the agent
-            # still sees a new connection to another Service, and can have that Service scaled up.
+            # The agent holds at most PACKETS_MAX packets, and drops further ones. The queue needs room for
+            # those too, because the agent must see a packet in order to have its Service scaled up.
             + encode_attribute(_NFQA_CFG_QUEUE_MAXLEN, struct.pack("!I", 2 * PACKETS_MAX))
             + encode_attribute(_NFQA_CFG_MASK, struct.pack("!I", _NFQA_CFG_F_GSO))
             + encode_attribute(_NFQA_CFG_FLAGS, struct.pack("!I", _NFQA_CFG_F_GSO))
@@ -177,8 +179,8 @@ def _decode(number: int, data: bytes, size: int, *, is_forwarded: bool) -> Packe
 def open_queue(layout: NetworkLayout) -> PacketQueue:
     """Creates a queue, and adds the nftables rules that send it the packets for Services scaled to zero.
 
-    Other rules already lead those packets to the empty QUEUE_CHAIN. The decorator runs this function in the
-    network namespace of the pod network, which is a separate one if the agent does not run as root.
+    The rules go into QUEUE_CHAIN, to which the rules of `sleep_rules.py` jump for such packets. The decorator
+    runs this function in the pod network's namespace, which is a separate one if the agent is not root.
     """
     queue = PacketQueue(layout)
     table = layout.names.table

@@ -1,12 +1,13 @@
 """Creates `ssl.SSLContext` objects from our `Tls` settings, and explains TLS errors in plain words.
 
 Orchestra's gRPC client and server use it, as do a few other TLS clients and servers. An "authority" is a CA
-certificate. `Tls.requires_client` is whether a server demands a client certificate. `Tls.server_name` is set
-for connections within a cluster. It is the name that the server's certificate must have, whatever address is
-dialed, such as "orchestra.cluster" for all control plane servers.
+certificate. `Tls.requires_client` is whether a server demands a client certificate.
 
-The constants of `causes` are error messages. In all error messages, "it" is the peer, because they are shown
-after the peer's address.
+`Tls.server_name` is set only for connections within a cluster. A client then checks the server's certificate
+against that name, such as "orchestra.cluster", and not against the address that it has dialed.
+
+The module `causes` holds error messages. Users see a message after the peer's address, so the "it" in a
+message such as "it has no certificate" means the peer.
 """
 
 import hashlib
@@ -49,8 +50,8 @@ _CERTIFICATE_ALERTS: Final[Mapping[str, str]] = {
 }
 
 _VERIFIED_MAX: Final = 4096
-# A TLS 1.2 client may resume a session, which keeps its certificate but not the verified chain. So for each
-# context, this LRU cache maps the SHA-256 of recently verified certificates to their authorities.
+# When a TLS 1.2 client resumes a session, OpenSSL still has the client's certificate, but not its verified
+# chain, which `authority_of` needs. So each context has an LRU cache from a certificate's SHA-256 to its CA.
 _verified: WeakKeyDictionary[ssl.SSLContext, dict[bytes, bytes]] = WeakKeyDictionary()
 
 
@@ -93,9 +94,9 @@ def new_client_context(tls: Tls) -> ssl.SSLContext:
     if tls.certificate or tls.key:
         load_certificate(context, tls)
         if tls.server_name:
-            # MACHINE_PROTOCOL is only a hint, and is never negotiated. A control plane server that runs as
-            # several processes looks for it in the ClientHello, and passes the connection straight to the
-            # process that runs the controllers and serves the node agents.
+            # MACHINE_PROTOCOL is a dummy ALPN name that marks the client as a node or a control plane server.
+            # The connection still uses h2. A server that consists of several processes reads the name in the
+            # ClientHello, and passes the connection to the process that serves such clients.
             context.set_alpn_protocols([ALPN, MACHINE_PROTOCOL])
     return context
 
@@ -129,8 +130,8 @@ def file_in_memory() -> int:
 def _as_file(data: bytes) -> Iterator[str]:
     """Yields the path of a file with this content. On Linux it is in memory, so that no key reaches a disk.
 
-    On other systems it is in a private temporary folder during the block. Only clients run there, and their
-    keys come from a file anyway.
+    Otherwise it is in a private temporary folder during the block. Orchestra's servers run only on Linux, so
+    on other systems the key is a client's, which was read from a file anyway.
     """
     if IS_LINUX and os.path.isdir("/proc/self/fd"):
         with open(file_in_memory(), "wb", buffering=0) as file:

@@ -67,9 +67,9 @@ class ClientConnection(BaseConnection):
     async def wait_until_unresponsive(self) -> None:
         """Returns once a ping stays unanswered and no other data arrives, or the connection is lost.
 
-        It pings even while data arrives from the server, because the network may work in only one direction.
-        A client that knows several servers uses this to decide when to try another one. It gives up after
-        `keepalive.probe_timeout_ms`, before the ordinary keep-alive would close the connection.
+        A client that knows several servers uses this to decide when to try another one. It pings even while
+        data arrives, because the network may work in only one direction. It waits `probe_timeout_ms` for the
+        answer. That is less than the keep-alive's `timeout_ms`, after which the base class disconnects.
         """
         while self.transport is not None:
             now = self.loop.time()
@@ -80,12 +80,13 @@ class ClientConnection(BaseConnection):
                 self.flush()
                 await asyncio.sleep(keepalive.probe_interval_ms / 1000)
                 continue
-            left = max(self._probe_sent_at, self._last_received_at) + keepalive.probe_timeout_ms / 1000 - now
+            timeout_seconds = keepalive.probe_timeout_ms / 1000
+            seconds_left = max(self._probe_sent_at, self._last_received_at) + timeout_seconds - now
             # Keep waiting if the ping may be stuck behind a large upload that is making progress, or if the
             # answer may be among the unread data in the socket.
-            if left <= 0 and not is_uploading(self.transport) and not has_unread(self.transport):
+            if seconds_left <= 0 and not is_uploading(self.transport) and not has_unread(self.transport):
                 return
-            await asyncio.sleep(max(left, keepalive.probe_timeout_ms / 4000))
+            await asyncio.sleep(max(seconds_left, timeout_seconds / 4))
 
     def close_when_idle(self) -> None:
         """Refuses new calls, and closes the connection once no call is open."""
@@ -98,7 +99,8 @@ class ClientConnection(BaseConnection):
         return len(self.http2.streams) < self.http2.control.peer_streams_max
 
     def _begin_queued(self) -> None:
-        # A call that fails while it starts re-enters this method, and must then find the queue empty.
+        # A call that fails as it starts calls `stream_ended`, which would call this method recursively for
+        # the next queued call. So `_queued` is swapped for an empty queue during the loop.
         queued, self._queued = self._queued, deque()
         while queued and (self._has_free_stream or not self.accepts_calls):
             queued.popleft()()
@@ -109,8 +111,8 @@ class ClientConnection(BaseConnection):
     def slices_reads(self) -> bool:
         """Whether a large read is parsed over several event loop iterations.
 
-        With more than BATCH_SIZE open calls, one read could wake so many tasks that they would delay all
-        other work in the event loop. With fewer calls, a read is parsed at once.
+        Each call's messages wake a different task. With more than BATCH_SIZE open calls, one read could wake
+        so many tasks that they delay all other work in the event loop.
         """
         return len(self.http2.streams) > BATCH_SIZE
 
@@ -144,7 +146,7 @@ class ClientConnection(BaseConnection):
         super().connection_lost(error)
 
     def flush_after_poll(self) -> None:
-        """Like `flush_soon`, but one event loop iteration later. Used for a new call on an idle connection.
+        """Flushes the output two event loop iterations from now. Used for a new call on an idle connection.
 
         The server may have closed the connection while this process was busy or suspended. The delay lets the
         event loop notice that before anything is written, so the call counts as not sent, and can be retried.
@@ -166,7 +168,7 @@ class ClientConnection(BaseConnection):
                 # `sent=False` tells the call that the server has certainly not processed it.
                 stream.owner.end(Code.UNAVAILABLE, why, sent=stream.id <= self._last_written_stream_id)
 
-        # Ends BATCH_SIZE calls now, and the others in further batches from timers.
+        # This spreads the work over several event loop iterations, with BATCH_SIZE streams in each.
         call_in_batches(self.http2.streams.values(), end)
         self._begin_queued()
 
@@ -192,6 +194,7 @@ class ClientConnection(BaseConnection):
             if kind == http2.DATA:
                 call.receive(value, ended)
             elif kind == http2.HEADERS:
+                # `value` is the response's headers or its trailers.
                 call.receive_fields(value, ended)
             elif kind == http2.RESET:
                 call.on_reset(value)
@@ -199,6 +202,7 @@ class ClientConnection(BaseConnection):
                 # The stream's queued data has been sent, so the call may write more.
                 call.on_writable()
         except StreamFailure as failure:
+            # The server has violated the protocol. `reset` is the error code for the RST_STREAM frame.
             call.end(Code.INTERNAL, failure.reason, reset=failure.code)
 
     def _go_away(self, last: int) -> None:

@@ -7,8 +7,8 @@ pass over all its pods and three writes: the statuses of the ReplicaSet and the 
 There are two signs of a burst:
 
 - A high rate of pod changes, measured by a count that decays exponentially.
-- Overload: many pod changes arrive while the controllers cannot keep up. This sign is needed because on a
-  slow server or in a large cluster, those extra writes slow the pod changes, so the rate never gets high.
+- Overload: many pod changes arrive while the controllers cannot keep up. An overloaded server processes pod
+  changes slowly, so the rate alone would miss such a burst.
 """
 
 from collections.abc import Callable
@@ -20,9 +20,10 @@ from orchestra.pb import core
 
 # The half-life of the decaying count of pod changes.
 HALF_LIFE_NS: Final = NS_PER_SECOND
-# A burst begins when the count reaches this value, which is more than the start of 100 pods causes.
+# A burst begins when the count reaches this value. Starting 100 pods causes fewer changes than this.
 BURST_START_CHANGES: Final = 500
-# A burst ends when the count falls below this value. It is lower, so that a stall of a second ends no burst.
+# A burst ends when the count falls below this value. It is less than half of BURST_START_CHANGES, so that a
+# burst continues even if no pod changes for a second.
 BURST_END_CHANGES: Final = 150
 COOLDOWN_NS_PER_CHANGE: Final = NS_PER_MS // 2
 COOLDOWN_NS_MAX: Final = 500 * NS_PER_MS
@@ -35,8 +36,8 @@ _OVERLOAD_DURATION_NS: Final = 3 * NS_PER_SECOND
 class PodBursts:
     """Counts the recent changes of all pods.
 
-    The controllers share a time budget for each event loop iteration, so that they do not delay other work.
-    `is_busy` returns whether they used it up in the last iteration.
+    `is_busy` returns whether the controllers cannot keep up. Together they may run only for a limited time in
+    each event loop iteration, and they are busy if they reached that limit in the last iteration.
     """
 
     def __init__(self, clock: Clock, is_busy: Callable[[], bool] = lambda: False) -> None:

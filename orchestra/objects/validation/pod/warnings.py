@@ -1,9 +1,9 @@
 """Finds mistakes in pod specs that are valid, but will not work as their author probably expects.
 
-The strategies (the API's rules for each kind) of Pods and workloads return these warnings, and the API and
-the command line show them. Like a validation error, a warning is a `Violation`: a field's path and a message.
-The API shows only the message of a `WarningWithoutPath`, as Kubernetes does. The functions
-`restrictions.ignored_*` yield the settings that Kubernetes honors and Orchestra ignores.
+The API server returns these warnings when a Pod or a workload is written, and the command line shows them.
+Like a validation error, a warning is a `Violation`: a field's path and a message. A `WarningWithoutPath` is
+shown without its path, to match Kubernetes' text. The functions `restrictions.ignored_*` yield the settings
+that Kubernetes honors and Orchestra ignores.
 
 Source: Kubernetes, pkg/api/pod/warnings.go.
 """
@@ -45,7 +45,7 @@ _SUPPORTED_PROJECTIONS = ("configMap", "secret", "downwardAPI", "serviceAccountT
 _SUPPORTED_MEDIA = ("", "Memory")
 # The size of the largest encoded spec for which `_has_warnings` caches its result.
 _CACHED_BYTES_MAX = 16 << 10
-# A port is compared with at most this many earlier ones of the same number and protocol.
+# A port is compared with at most this many earlier ones of the same number and protocol, to limit the work.
 _PORTS_COMPARED_MAX = 16
 
 
@@ -55,8 +55,8 @@ def template_warnings(template: core.Pod | core.PodTemplateSpec, path: str) -> I
     yield from deprecated_annotation_warnings(template, f"{prefix}metadata.annotations")
     for key, warning in restrictions.ignored_annotations(template):
         yield Violation(f"{prefix}metadata.annotations[{key}]", warning)
-    # `encode_for_cache` serializes the spec, but replaces the random name of the volume that holds the
-    # ServiceAccount's token (kube-api-access-…), so that all pods of a template have equal bytes.
+    # This serializes the spec with a fixed name for the ServiceAccount token volume. Its real name,
+    # kube-api-access-…, has a random suffix, which would give each pod a different cache key.
     data = encode_for_cache(template.spec)
     if len(data) > _CACHED_BYTES_MAX or _has_warnings(data):
         yield from _spec_warnings(template.spec, f"{prefix}spec")
@@ -210,8 +210,8 @@ def _security_warnings(spec: core.PodSpec, container: core.Container, path: str)
     if run_as_non_root and context.HasField("runAsUser") and context.runAsUser == 0:
         message = "the container may not run as root, and runAsUser is 0: it cannot start"
         yield Violation(f"{path}.securityContext", message)
-    # Unlike Kubernetes, Orchestra allows a container without an image, which runs a program installed on the
-    # node. An unknown capability keeps only such a container from starting.
+    # In Orchestra, a container may omit `image`, and then runs a program that is installed on the node. With
+    # an unknown capability, such a container fails to start. A container with an image ignores it.
     effect = "it has no effect" if container.image else "the container cannot start"
     for field, warning in restrictions.ignored_in_container(container):
         yield Violation(f"{path}.{field}", warning)
@@ -226,6 +226,7 @@ def _security_warnings(spec: core.PodSpec, container: core.Container, path: str)
 
 
 def _scheduling_warnings(spec: core.PodSpec, path: str) -> Iterator[Violation]:
+    # These warn of deprecated labels and invalid label values by which the pod selects nodes.
     yield from node_label_warnings(spec, path)
     for term_path, term in _pod_selecting_terms(spec, path):
         if not term.HasField("labelSelector"):

@@ -2,8 +2,9 @@
 
 With `spec.managedBy`, the writer may be an external controller.
 
-An error that is added to `errors.lenient` rejects only writes through Kubernetes' REST API. Writes through
-Orchestra's own gRPC API succeed with a warning, because Orchestra 0.4.0 accepted such objects.
+`errors.lenient` collects the errors of checks that Orchestra 0.4.0 did not make. They reject a write through
+the Kubernetes REST API. For compatibility, they are only warnings if the write comes from a built-in
+controller or through Orchestra's own gRPC API.
 
 Source: Kubernetes' ValidateJobStatusUpdate.
 """
@@ -45,7 +46,7 @@ def validate_job_status(errors: FieldErrors, new: batch.Job, old: batch.Job) -> 
     old_contradictions = set(_contradictions(old))
     for field, why in _contradictions(new):
         if (field, why) not in old_contradictions:
-            # The ellipsis takes the place of the field's value in the error message.
+            # The message has the form `Invalid value: VALUE: why`. It shows "…" instead of the real value.
             errors.lenient.invalid(f"status.{field}", "…", why)
     _validate_progress(errors.lenient, new, old_status)
 
@@ -93,7 +94,9 @@ def _contradictions(job: batch.Job) -> Iterator[tuple[str, str]]:
             yield field, f"{field}>0 is invalid for finished job"
     if status.uncountedTerminatedPods.ByteSize():
         yield "uncountedTerminatedPods", "must be empty for finished job"
-    if not status.HasField("startTime") and not (job.spec.suspend and not job.spec.completions):
+    # A suspended Job with zero completions is complete without ever having started.
+    may_never_start = job.spec.suspend and not job.spec.completions
+    if not status.HasField("startTime") and not may_never_start:
         yield "startTime", "startTime is required for finished job"
 
 

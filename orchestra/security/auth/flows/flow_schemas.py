@@ -76,10 +76,12 @@ class _Rule:
         ]
 
     def has_subject(self, name: str, groups: Sequence[str]) -> bool:
+        # For the user "system:serviceaccount:NAMESPACE:NAME", this is "system:serviceaccount:NAMESPACE:*".
+        any_account_in_namespace = f"{name.rpartition(':')[0]}:{_ALL}"
         return not (
             self._users.isdisjoint((name, _ALL))
             and self._groups.isdisjoint((*groups, _ALL))
-            and self._accounts.isdisjoint((name, f"{name.rpartition(':')[0]}:{_ALL}"))
+            and self._accounts.isdisjoint((name, any_account_in_namespace))
         )
 
     def matches(self, attributes: Attributes) -> bool:
@@ -149,16 +151,19 @@ class FlowClassifier:
 
         @lru_cache(_CACHED_USERS_MAX)
         def rules_of(name: str, groups: tuple[str, ...]) -> Sequence[_Rule]:
-            # Every user who is not anonymous matches system:authenticated here. A machine that joins the
-            # cluster with a join token (like a bootstrap token) is not in that group. Its requests would
-            # otherwise fall to `catch-all`, which rejects excess requests instead of queuing them.
+            # A new machine that authenticates with a join token (Orchestra's bootstrap token) lacks the group
+            # system:authenticated. The group is added for this matching only. Otherwise such a machine would
+            # get the level `catch-all`, which rejects excess requests instead of queuing them.
             groups = groups if UNAUTHENTICATED in groups else (*groups, AUTHENTICATED)
             return [each for each in rules if each.has_subject(name, groups)]
 
         self._rules_of = rules_of
 
     def classify(self, user: User, attributes: Attributes) -> FlowClass:
-        """Returns a request's FlowSchema and priority level. The group system:masters is always exempt."""
+        """Returns a request's FlowSchema and priority level.
+
+        A superuser, that is, a member of the group system:masters, is always exempt.
+        """
         if user.is_superuser:
             return self.exempt
         for rule in self._rules_of(user.name, user.groups):

@@ -1,11 +1,12 @@
 """The format of the probes with which nodes test the network paths between them.
 
-A probe is an ICMP echo request, so the other node's kernel replies even while its agent is busy, down or too
-old to know about probes. Most kinds of probes are also delivered to that agent, which sends a reply of its
-own. The agent reads probes from a packet socket, which sees them before the firewall does, so it replies even
-if the firewall drops pings. `sockets.py` sends and receives the packets that this module encodes.
+A probe is an ICMP echo request, so the other node's kernel replies even while the node agent there is busy,
+down or too old to know about probes. For most kinds of probes, that agent sends a second reply. It captures
+probes with a packet socket, as tcpdump does, so it replies even if its node's firewall drops pings.
+`sockets.py` sends and receives the packets that this module encodes.
 
-A node's gateway is its own address in its pod CIDR. The tunnel is the VXLAN overlay between nodes.
+Each node has the first host address of its pod CIDR, such as 10.244.1.1. This address is called its
+*gateway*, because the node's pods route through it. The *tunnel* is the VXLAN overlay between nodes.
 
 Source: RFC 792, RFC 4443, RFC 7348.
 """
@@ -17,8 +18,8 @@ from typing import Final, NamedTuple
 from orchestra.linux.ip import Ip, IpNetwork, checksum
 from orchestra_agent.network.addressing.layout import gateway_of, mac_of, vni_of
 
-# The ICMP echo identifiers by which socket filters recognize probes. An echo request wakes the receiving
-# agent only if it has AGENT_ID.
+# The values of a probe's ICMP identifier field. The filter on the agent's packet socket passes only echo
+# requests with AGENT_ID, so one with KERNEL_ONLY_ID is answered only by the kernel.
 KERNEL_ONLY_ID = 0x4F50
 AGENT_ID = 0x4F51
 # By IP version: the ICMP types of an echo, ICMP's protocol number, the EtherType and the header size of IP.
@@ -97,7 +98,8 @@ def split_ip_packet(version: int, packet: bytes) -> tuple[bytes, bytes, bytes]:
 def encode_in_vxlan(source: Ip, destination: Ip, peer_primary_cidr: IpNetwork, probe: PathProbe) -> bytes:
     """Returns the UDP payload that carries a probe between two gateways through the tunnel.
 
-    `peer_primary_cidr` is the other node's first pod CIDR, which determines its VNI and its MAC address.
+    `peer_primary_cidr` is the other node's first pod CIDR. Each node has its own VXLAN network identifier
+    (VNI) and MAC address, which are computed from that CIDR.
     """
     version = destination.version
     addresses = source.packed + destination.packed

@@ -23,14 +23,14 @@ CHANGE_CAUSE = "kubernetes.io/change-cause"
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 
 # Annotations that a ReplicaSet does not copy from its Deployment.
-_OWN_ANNOTATIONS = frozenset(
+_UNCOPIED_ANNOTATIONS = frozenset(
     (
         LAST_APPLIED,
         REVISION,
         REVISION_HISTORY,
         DESIRED_REPLICAS,
         MAX_REPLICAS,
-        # While a Deployment is scaled to zero for being idle, this annotation has the replicas to restore.
+        # Orchestra can scale an idle Deployment to zero. This annotation then has the replicas to restore.
         ASLEEP,
         "deprecated.deployment.rollback.to",
     )
@@ -99,10 +99,11 @@ def annotate_new(
     """
     annotations = new_set.metadata.annotations
     for key, value in deployment.metadata.annotations.items():
-        if key not in _OWN_ANNOTATIONS and annotations.get(key) != value:
+        if key not in _UNCOPIED_ANNOTATIONS and annotations.get(key) != value:
             annotations[key] = value
     before = annotations.get(REVISION, "")
     if before and not (before.isdecimal() and len(before) <= _REVISION_DIGITS_MAX):
+        # A malformed revision number is left as it is.
         return
     if revision <= int(before or "0"):
         return
@@ -158,7 +159,7 @@ def new_set(deployment: apps.Deployment, replicas: int) -> apps.ReplicaSet:
 def replica_sets_to_delete(
     deployment: apps.Deployment, old_sets: Sequence[apps.ReplicaSet]
 ) -> list[apps.ReplicaSet]:
-    """Returns the old ReplicaSets beyond revisionHistoryLimit whose up-to-date status shows no pods."""
+    """Returns the old ReplicaSets beyond revisionHistoryLimit that have no pods and should have none."""
     if not deployment.spec.HasField("revisionHistoryLimit"):
         return []
     limit = deployment.spec.revisionHistoryLimit
@@ -173,5 +174,6 @@ def replica_sets_to_delete(
         for replica_set in alive[: max(0, len(alive) - limit)]
         if not replica_set.spec.replicas
         and not replica_set.status.replicas
+        # Otherwise `status.replicas` may be out of date.
         and replica_set.metadata.generation <= replica_set.status.observedGeneration
     ]
