@@ -20,7 +20,7 @@ def on_signals(names: tuple[str, ...], handle: Callable[[], object]) -> Iterator
                 loop.add_signal_handler(number, handle)
                 undo.callback(loop.remove_signal_handler, number)
             except NotImplementedError:
-                # The event loop on Windows does not support signal handlers, but a signal does wake it.
+                # The event loop on Windows lacks `add_signal_handler`, so use a plain Python signal handler.
                 previous_handler = signal.signal(number, lambda *_: loop.call_soon_threadsafe(handle))
                 undo.callback(signal.signal, number, previous_handler)
         yield

@@ -1,13 +1,13 @@
 """Keeps the event loop responsive while large API objects are processed.
 
 Callers run CPU-bound work in a worker thread (`compute_in_thread` of `orchestra.aio.long_work`) if
-`estimate_work_bytes` exceeds OFFLOAD_THRESHOLD_BYTES. This module does not import asyncio, so that pure code
-such as schema validation can call `yield_to_loop_thread`.
+`estimate_work_bytes` exceeds OFFLOAD_THRESHOLD_BYTES. This module does not import asyncio, so that code which
+must not depend on asyncio, such as schema validation, can call `yield_to_loop_thread`.
 
-Python switches threads by itself, but not inside a C call that holds the GIL. The event loop releases the GIL
-at each system call. So if a worker thread makes many such C calls in a row, the loop has to wait for one of
-them after each of its system calls. `yield_to_loop_thread` makes the worker sleep from time to time, so that
-the loop can run undisturbed.
+Python cannot switch threads during a C call that holds the GIL. The event loop releases the GIL at each
+system call, and gets it back only when the worker thread's current C call has returned. A worker that makes
+many long C calls thus delays every system call of the loop. `yield_to_loop_thread` makes the worker sleep
+from time to time, so that the loop can run undisturbed.
 """
 
 from collections.abc import Callable
@@ -37,8 +37,8 @@ def yield_to_loop_thread() -> None:
 def estimate_work_bytes(encoded: bytes) -> int:
     """Estimates the work to process a protobuf message or a JSON text, in equivalent bytes of plain text.
 
-    The length alone is a poor estimate: two bytes encode an empty container of a pod, which takes as long to
-    default and validate as a kilobyte of text.
+    The length alone is a poor estimate. An empty Container message in a pod takes only two bytes, but
+    defaulting and validating it takes as long as for a kilobyte of text.
     """
     if len(encoded) > OFFLOAD_THRESHOLD_BYTES:
         return len(encoded)

@@ -1,8 +1,9 @@
 """Reports what happens to the node and its pods, both to the master and to the node's on-disk store.
 
-Each pod has a "worker", which starts and stops its containers. The workers and the agent's other components
-call `NodeReporter`. It queues the reports in the outbox of the session, which is the agent's gRPC stream to
-the master that runs the controllers. An `EventCorrelator` builds Kubernetes Events, and counts repetitions.
+Each pod has a "worker", which starts and stops its containers. The workers and the node agent's other
+components call `NodeReporter`. It queues the reports in the outbox of the session, which is the agent's gRPC
+stream to a master (a control plane server). An `EventCorrelator` builds Kubernetes Events, and counts
+repetitions.
 """
 
 from typing import Protocol
@@ -58,13 +59,13 @@ class NodeReporter:
     def report(self, report: wire.PodReport) -> None:
         """Sends and stores a pod's new status."""
         parts = self._parts
-        # After a change of the node's IP address, `address_change` restarts containers and waits for them to
-        # become ready. This call wakes it up to look at their statuses again.
+        # After a change of the node's IP address, `address_change` may be waiting for containers that it has
+        # restarted. This call makes it check the pods' statuses again.
         parts.address_change.pod_changed()
         if not self.is_stopping:
             parts.session.outbox.report(report)
             worker = parts.registry.get(report.uid)
-            # `finished` says that all of the pod's processes have ended and its resources are released.
+            # `report.finished` says that all of the pod's processes have ended and its resources are freed.
             if worker is not None and not report.finished:
                 parts.store.save_pod(worker.pod, report.status)
         if report.status.phase in FINISHED:
@@ -77,7 +78,10 @@ class NodeReporter:
             self._parts.session.outbox.record(self._parts.events.event(about, event))
 
     def record_port(self, service: core.Service, port: int, why: str) -> None:
-        """Sends an Event on why the node cannot serve a node port. An empty `why` means that it can again."""
+        """Sends an Event about a Service's nodePort: a warning with `why` it fails on this node.
+
+        If `why` is "", the Event says that the port works again.
+        """
         parts = self._parts
         event = port_event(parts.settings.name, port, why)
         parts.session.outbox.record(parts.events.event(service, event))

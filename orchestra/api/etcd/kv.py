@@ -7,7 +7,7 @@ The store's `machine` is its Raft state machine, which holds the keys and leases
 
 The functions `range_of`, `put_of`, `delete_of` and `txn_of` convert etcd's requests to the store's types. An
 encoded response is the encoded header field followed by the other encoded fields. Large responses are built
-in a thread, one at a time: every call of `compute_in_thread` here waits in the same queue, "encoding".
+in a thread. Calls of `compute_in_thread` with the same `queue_name` run one at a time.
 """
 
 from collections.abc import Iterable
@@ -60,10 +60,11 @@ class KvService:
         result = await self._store.range(read)
         if is_large_result(result):
             body = await compute_in_thread(
-                partial(self._encoder.encoded_range, result, use_cache=False), "encoding"
+                partial(self._encoder.encoded_range, result, use_cache=False), queue_name="encoding"
             )
         else:
-            # With keys_only, the KeyValues were made for this response and will not be read again.
+            # The encoder caches the bytes of each KeyValue. A keys_only result has temporary copies without
+            # values, which are not worth caching.
             body = self._encoder.encoded_range(result, use_cache=not request.keys_only)
         return self._headers.encoded(result.revision) + body
 
@@ -77,10 +78,10 @@ class KvService:
             if isinstance(each, Txn):
                 await self._check_old_revisions((*each.success, *each.failure))
             elif isinstance(each, Range) and each.revision > 0:
-                # `right` is the RBAC permission that this read needs. It includes the keys' namespace.
-                right = right_to("get", each.key, each.range_end)
+                # The verb, resource and namespace of this read, as RBAC sees them.
+                attributes = right_to("get", each.key, each.range_end)
                 # This is 0 if the read is allowed, and else the revision that created the namespace.
-                if created := await first_readable_revision(self._store, right, each.revision):
+                if created := await first_readable_revision(self._store, attributes, each.revision):
                     raise Compacted(created)
 
     @with_encoded_requests
@@ -91,7 +92,8 @@ class KvService:
         check_size(data)
         if put.key.startswith(OBJECT_PREFIX) and self._object_writes:
             if await self._object_writes.needs_admission():
-                return self._headers.encoded(await self._object_writes.put(put))
+                revision = await self._object_writes.put(put)
+                return self._headers.encoded(revision)
             # A cluster-admin writes directly to the store, but Secrets are still encrypted.
             put = await self._object_writes.encrypt_put(put)
             request = pb.PutRequest.FromString(data)
@@ -123,13 +125,13 @@ class KvService:
             # This is a single key: `rules.py` lets only a cluster-admin delete a range of objects.
             is_gone = await self._object_writes.delete(request.key)
             return pb.DeleteRangeResponse(header=self._headers.at_current_revision(), deleted=int(is_gone))
-        result = await self._store.txn(Txn((), (delete_of(request),)))
+        result = await self._store.txn(Txn(compare=(), success=(delete_of(request),)))
         response = pb.DeleteRangeResponse()
         deleted = result.responses[0]
         assert isinstance(deleted, DeleteResult)
         self._headers.fill(response.header, deleted.revision)
         await compute_in_thread_if(
-            is_large_result(deleted), partial(fill_delete, response, deleted), "encoding"
+            is_large_result(deleted), partial(fill_delete, response, deleted), queue_name="encoding"
         )
         return response
 
@@ -139,9 +141,9 @@ class KvService:
 
         Its writes skip admission, so `rules.py` lets only a cluster-admin write objects in a transaction.
         """
-        # A read at a negative revision means the newest one. But in a transaction, etcd rejects it if the
-        # number is below the compact revision, and so does `txn_of`. Before the first compaction, the store's
-        # compact revision is 0, while etcd's is -1 (NEVER_COMPACTED).
+        # `txn_of` needs the compact revision to imitate etcd, where a read at revision -1 in a transaction
+        # fails only after the first compaction. Until then, etcd's compact revision is -1 (NEVER_COMPACTED),
+        # while the store's is 0.
         compacted = self._store.machine.compact_revision or NEVER_COMPACTED
         txn = txn_of(decode_request(pb.TxnRequest, data), compacted)
         check_size(data)
@@ -151,7 +153,9 @@ class KvService:
         # Rejects a transaction that would read too much.
         check_reads(txn, self._store.machine)
         result = await self._store.txn(txn)
-        body = await compute_in_thread_if(is_large_result(result), partial(encoded_txn, result), "encoding")
+        body = await compute_in_thread_if(
+            is_large_result(result), partial(encoded_txn, result), queue_name="encoding"
+        )
         return self._headers.encoded(result.revision) + body
 
     async def compact(self, request: pb.CompactionRequest) -> pb.CompactionResponse:

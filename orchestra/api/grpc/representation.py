@@ -4,8 +4,9 @@ The handlers in `objects.py` do that through an `ObjectRepresentation`, so they 
 base class is for built-in kinds, whose messages are stored as they are. `custom.py` has the subclass for
 custom kinds.
 
-An *envelope* is the message `api.Object`, a oneof with a field for each kind. *Planned objects* are objects
-that a dry run should assume to exist, because the caller will create them first, such as a new Namespace.
+An *envelope* is the message `api.Object`, a oneof with a field for each kind. `unwrap` returns the object in
+it. *Planned objects* are objects that a dry run should assume to exist. For example, the dry run of a
+manifest with a new Namespace and a pod in it sends that Namespace along with the pod.
 """
 
 from collections.abc import Sequence
@@ -44,7 +45,8 @@ _PLANNED_BYTES_MAX: Final = 16 << 10
 class ObjectRepresentation:
     """The representation of a built-in kind in requests and responses."""
 
-    # For a custom kind, the resource in the API version that the request uses. None for a built-in kind.
+    # For a custom kind, the description of the API version that the request uses, such as v1beta1 of a
+    # CustomResourceDefinition. None for a built-in kind.
     version: Resource | None = None
 
     def __init__(self, kind: Kind) -> None:
@@ -94,7 +96,7 @@ class ObjectRepresentation:
         )
 
     async def encode_events(self, events: Sequence[ObjectEvent]) -> Sequence[bytes]:
-        """Encodes each event as an element of `api.WatchResponse.events`."""
+        """Encodes each watch event in protobuf's wire format, as an element of `api.WatchResponse.events`."""
         return [wire.watch_event(self.kind, event) for event in events]
 
 
@@ -114,7 +116,7 @@ def _planned_objects(request: Any) -> tuple[ApiObject, ...]:
             raise BadRequest(f"a planned object may have {_PLANNED_BYTES_MAX} bytes")
         # Admission treats these like stored objects, and relies on those being valid.
         obj = with_defaults(obj)
-        # A lenient violation is one that the gRPC API only warns about, because release 0.4.0 accepted it.
+        # `lenient` marks a validation error that the gRPC API tolerates, for compatibility with old clients.
         if violations := [violation for violation in validate_create(obj) if not violation.lenient]:
             raise invalid(kind_of(obj).kind, obj.metadata.name, violations)
         planned.append(obj)

@@ -8,7 +8,8 @@ from typing import Any, TypeAlias
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.codec.suggestions import nearest
 
-# An OpenAPI schema as JSON. Our own key "$name" has the name to print for its type, such as ObjectMeta.
+# An OpenAPI schema as JSON. It may have the non-standard key "$name", with a type name such as "ObjectMeta",
+# which is then printed instead of "Object".
 JsonSchema: TypeAlias = dict[str, Any]
 
 _WIDTH = 80
@@ -39,7 +40,7 @@ def explain_schema(
     text = "".join(
         each["description"] + "\n" for each in _with_element_schemas(node) if each.get("description")
     )
-    lines += ["DESCRIPTION:", *_wrapped(text or "<empty>", 4)]
+    lines += ["DESCRIPTION:", *_wrapped(text or "<empty>", indent=4)]
     if listing := list(_field_lines(node, common_fields, recursive, level=1)):
         lines += ["FIELDS:", *listing]
     return [*lines, ""]
@@ -83,7 +84,7 @@ def _field_lines(node: JsonSchema, common_fields: JsonSchema, recursive: bool, l
         if recursive:
             yield from _field_lines(field, common_fields, recursive, level + 1)
         else:
-            yield from (*_wrapped(field.get("description") or "<no description>", 4), "")
+            yield from (*_wrapped(field.get("description") or "<no description>", indent=4), "")
 
 
 def _wrapped(text: str, indent: int) -> Iterator[str]:

@@ -1,12 +1,11 @@
 """Implements `orchestra rollout` for Deployments, DaemonSets and StatefulSets, like `kubectl rollout`.
 
 Beyond kubectl, `rollout status` also prints the progress of image pulls, and explains why pods cannot be
-scheduled or are not ready. A revision's "holder" is the ReplicaSet or ControllerRevision that stores its pod
-template. `ChangePrinter` prints the results, and knows the --dry-run mode: `is_client_dry_run` or
-`is_server_dry_run`. `target_of` returns an object's kind, namespace and name.
+scheduled or are not ready.
 
 A `Session` is one run of a command: its arguments, its flags (`options`) and its API client. A
-`RevisionedObject` is a workload of one of the three kinds.
+`RevisionedObject` is a workload of one of the three kinds, and `target_of` returns its kind, namespace and
+name. `ChangePrinter` prints lines such as "deployment.apps/web paused", and has the value of --dry-run.
 """
 
 import asyncio
@@ -57,7 +56,7 @@ async def _find_workloads(
 ) -> "FoundObjects[RevisionedObject]":
     """Fetches the named workloads. Raises OrchestraError if one is of none of these kinds.
 
-    The result's `raise_failures` reports missing objects and manifests that cannot be parsed.
+    Missing objects and invalid manifests are raised only when the caller calls the result's `raise_failures`.
     """
     if not session.arguments and not session.options.filename:
         raise UsageError("required resource not specified")
@@ -78,8 +77,8 @@ async def _status(session: Session) -> int:
         raise OrchestraError("no resources found")
     # The workload that is being waited for, which the error after a timeout explains.
     current = found.objects[0]
-    # `hints.print_scheduling_hints` records here what it has printed about unscheduled pods, so that the
-    # error does not repeat it.
+    # `hints.print_scheduling_hints` adds to this set when it prints why pods cannot be scheduled. If the set
+    # is not empty, the final error omits that explanation.
     explained: set[str] = set()
     try:
         async with asyncio.timeout(session.options.timeout or None):
@@ -102,7 +101,7 @@ class _RolloutStuck(OrchestraError):
 async def _error_with_reasons(
     session: Session, obj: "RevisionedObject", message: str, is_explained: bool
 ) -> Reported:
-    """Returns an error with preformatted lines: `message`, and the reasons why pods are not ready.
+    """Returns an error that prints `message`, and then a line for each reason why pods are not ready.
 
     It adds why pods cannot be scheduled, unless `is_explained` says that this was printed already.
     """
@@ -112,12 +111,12 @@ async def _error_with_reasons(
 
 async def _follow_rollout(session: Session, obj: "RevisionedObject", explained: set[str]) -> None:
     """Prints the rollout's current status, and with --watch each change until the rollout is complete."""
-    status, done = await _print_status(session, obj, "")
+    status, done = await _print_status(session, obj, last_line="")
     if done or not session.options.watch:
         return
     labels = str(selector_from(obj.spec.selector))
-    # The progress of image pulls and their failures both go to standard error.
-    pull_progress = PullReporter(session.warn, session.warn).watch(
+    # `session.warn` prints a line on standard error.
+    pull_progress = PullReporter(show=session.warn, failed=session.warn).watch(
         session.client, obj.metadata.namespace, labels
     )
     # These run together until one of them ends, which cancels the others.
@@ -140,7 +139,7 @@ async def _until_complete(session: Session, obj: "RevisionedObject", status: str
 async def _print_status(session: Session, obj: "RevisionedObject", last_line: str) -> tuple[str, bool]:
     """Prints the status line unless it is `last_line`. Returns it, and whether the rollout is complete."""
     if expected_revision := session.options.revision:
-        # It is 0 until the controller has recorded the revision.
+        # `running_revision` returns 0 until the controller has given the new revision a number.
         revision = await running_revision(session.client, obj)
         if revision not in (0, expected_revision):
             raise OrchestraError(
@@ -148,8 +147,8 @@ async def _print_status(session: Session, obj: "RevisionedObject", last_line: st
             )
     try:
         line, done = rollout_status(obj)
-        # Orchestra can scale an idle workload to zero. For such a workload `sleep_text` returns a status like
-        # "asleep, and wakes with 2 replicas at a connection", and for any other "".
+        # Orchestra can scale an idle workload to zero until a client connects to it. `sleep_text` describes
+        # that state ("asleep, ..."), and returns "" for a workload that is not in it.
         sleep_state = sleep_text(obj) if done else ""
         if sleep_state:
             line = f'{kind_of(obj).singular} "{obj.metadata.name}" is {sleep_state}'
@@ -187,6 +186,7 @@ async def _history(session: Session) -> int:
         revisions = await revisions_of(session.client, obj)
         if not output.is_table:
             chosen = [find_revision(obj, revisions, revision)] if revision else revisions
+            # `holder` is the ReplicaSet or ControllerRevision that stores the revision's pod template.
             session.write(output.text([each.holder for each in chosen], as_list=not revision))
             continue
         if not revision:
@@ -244,18 +244,22 @@ async def _roll_back(session: Session, changes: ChangePrinter, obj: "RevisionedO
         changes.report(obj, f"skipped rollback (current template already matches revision {old.number})")
         return
     if changes.is_client_dry_run:
-        text = _describe_template(template, "", session.now_ns())
+        text = _describe_template(template, cause="", now_ns=session.now_ns())
         session.write(f"{object_name(obj)} {text}")
         return
-    # `fill_required=False` keeps unset fields out of the JSON. A Deployment gets back the annotations of the
-    # old ReplicaSet, except bookkeeping such as the revision number. Other workloads get back only the
-    # annotation with the change cause.
+    # A Deployment gets back the annotations of the old ReplicaSet, except bookkeeping such as the revision
+    # number. Other workloads get back only the annotation with the change cause.
+    annotations = annotations_after_undo(obj, old)
+    # By default, `to_json` would write zero values for required fields that are unset.
+    template_json = to_json(template, fill_required=False)
     patch = [
         {"op": "test", "path": "/metadata/uid", "value": obj.metadata.uid},
-        {"op": "replace", "path": "/spec/template", "value": to_json(template, fill_required=False)},
-        {"op": "add", "path": "/metadata/annotations", "value": annotations_after_undo(obj, old)},
+        {"op": "replace", "path": "/spec/template", "value": template_json},
+        {"op": "add", "path": "/metadata/annotations", "value": annotations},
     ]
-    updated = await session.client.patch(*target_of(obj), patch, "json", dry_run=changes.is_server_dry_run)
+    updated = await session.client.patch(
+        *target_of(obj), patch, type="json", dry_run=changes.is_server_dry_run
+    )
     changes.report(updated, "rolled back")
 
 
@@ -283,7 +287,7 @@ def _make_patch_handler(
             if changes.is_client_dry_run:
                 from orchestra.cli.verbs.patch import patch_locally
 
-                updated = patch_locally(obj, build_patch(session), "merge")
+                updated = patch_locally(obj, build_patch(session), patch_type="merge")
             else:
                 updated = await session.client.patch(
                     *target_of(obj), build_patch(session), dry_run=changes.is_server_dry_run

@@ -92,8 +92,8 @@ async def _top_nodes(session: Session, name: str) -> int:
 
 async def _top_pods(session: Session, name: str) -> int:
     options = session.options
-    # `session.namespace` is "" with --all-namespaces. Otherwise it equals `session.settings.namespace`, the
-    # namespace that the command works in.
+    # `session.settings.namespace` is the current namespace. So is `session.namespace`, except that it is ""
+    # with --all-namespaces.
     answer = await session.client.pod_usage(
         session.namespace, name, labels=options.selector, fields=options.field_selector
     )

@@ -1,6 +1,6 @@
 """The errors of compiling and evaluating CEL expressions.
 
-The messages are those of cel-go, which Kubernetes uses, because client programs compare them.
+The messages are those of cel-go, which Kubernetes uses, because API clients may match on their text.
 """
 
 from collections.abc import Sequence

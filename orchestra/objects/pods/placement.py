@@ -10,10 +10,10 @@ from typing import Protocol
 from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.pb import core
 
-# The reason of the Event that names the node which comes closest to fitting an unschedulable pod.
+# The reason of an Event that Orchestra adds to an unschedulable pod, to name the node that it almost fits on.
 NEAREST_NODE_EVENT_REASON = "NearestNode"
-# An integer for the operators Gt and Lt. Unlike Kubernetes, `int` alone would also accept `1_0`. The pattern
-# is compiled at its first use.
+# An integer for the operators Gt and Lt. Python's `int` is too lenient: it accepts `1_0`, which Kubernetes
+# rejects. The pattern is compiled at its first use.
 _INTEGER = lazy_pattern(r"[+-]?[0-9]{1,19}")
 
 

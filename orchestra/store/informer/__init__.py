@@ -1,7 +1,8 @@
 """Informers: caches of all objects of a kind, kept current by a watch. The model is client-go's.
 
 A process has one informer for each kind in use, which all its controllers and other readers share. A change
-updates the cache first and then reaches the subscribed handlers, in the order of the store's revisions.
+updates the cache first and then reaches the subscribed handlers, in the order of revisions
+(resourceVersions).
 
 `informer.py` has the informer of one kind, and `factory.py` creates and runs the shared informers.
 
@@ -10,10 +11,10 @@ Among the exported names:
 - A `Key` is an object's namespace and name.
 - A `Handler` is called with an object's old and new state. `latest` returns the new one, or the old one after
   a deletion. An `UnreadableHandler` is called for a stored object that cannot be decoded.
-- BY_OWNER, BY_CONTROLLER and BY_NODE name the built-in indexes. They find objects by the values that
-  `owner_uids`, `controller_uids` and `node_name` return for them.
+- BY_OWNER, BY_CONTROLLER and BY_NODE name the built-in indexes. `owner_uids`, `controller_uids` and
+  `node_name` are their index functions.
 - RETRY_INITIAL_MS and RETRY_LIMIT_MS bound the back-off after a failed list or watch.
-- WAIT_REVISION_SECONDS is how long a reader waits by default for the cache to reach a revision.
+- WAIT_REVISION_SECONDS is the default timeout for waiting until the cache has caught up with a given write.
 """
 
 from orchestra.store.cache import Key

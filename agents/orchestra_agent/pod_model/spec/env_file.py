@@ -1,6 +1,6 @@
-"""Parses the environment files that an init container writes for a variable with `valueFrom.fileKeyRef`.
+"""Parses the files from which `valueFrom.fileKeyRef` takes the value of an environment variable.
 
-`environment.py` is the caller. A file looks like this:
+An init container writes such a file into an emptyDir volume. It looks like this:
 
     # a comment
     ADDRESS='10.0.0.1'

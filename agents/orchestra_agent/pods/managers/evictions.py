@@ -38,7 +38,7 @@ log = get_logger("agent.pressure")
 # _DISK_CHECK_PAUSE_FACTOR.
 _DISK_CHECK_INTERVAL_S = 10.0
 _DISK_CHECK_PAUSE_FACTOR = 100
-# DiskPressure may end early when the free space has risen to this percentage of the eviction threshold.
+# DiskPressure may end early once the free space is 1.2 times the minimum that the eviction threshold demands.
 _RECOVERED_PERCENT = 120
 # For each condition: its signals, its (reason, message) when it is true, and its (reason, message) when
 # false.
@@ -80,8 +80,8 @@ class EvictionManager:
         self._until_ns = dict.fromkeys(_CONDITIONS, 0)
         # The conditions that were true at the last call of `conditions`.
         self._reported: set[str] = set()
-        # Whether, during the current DiskPressure, a pod was evicted that alone used at least as much space
-        # (or as many inodes) as the eviction threshold requires to be free.
+        # Whether a large pod was evicted during the current DiskPressure. A pod is large if its disk usage
+        # is at least the eviction threshold: 1Gi or more, if the node must keep 1Gi free. Likewise inodes.
         self._pod_filled_disk = False
         # When the pods' disk usage is measured next.
         self._next_disk_check_ns = 0
@@ -156,7 +156,7 @@ class EvictionManager:
 
     def _is_evicting(self) -> bool:
         """Whether an evicted pod is still stopping. Freeing its resources may already end the pressure."""
-        # `failure` is set, with the reason, once the agent has decided to fail the pod.
+        # `failure` is the pod's (reason, message) once the agent has decided to fail it.
         return any(
             worker.state.failure is not None and events.is_eviction(*worker.state.failure)
             for worker in self._registry.active_workers()
@@ -178,9 +178,9 @@ class EvictionManager:
             candidates = [
                 await self._candidate_by_disk(worker, shortage.signal) for worker in workers.values()
             ]
-            # A pod with PersistentVolumeClaims may be unable to run on another node, and evicting it does not
-            # free their space. So it is evicted only if its other files amount to at least a tenth of what
-            # must be freed to get back to the eviction threshold.
+            # A pod with PersistentVolumeClaims may be unable to run on another node, and its volumes stay on
+            # the disk. So it is evicted only if its ephemeral storage is at least a tenth of the amount by
+            # which the free space is below the threshold.
             candidates = [
                 each
                 for each in candidates
@@ -234,6 +234,7 @@ class EvictionManager:
 
     async def _evict(self, worker: PodWorker, why: str) -> None:
         """Sends the pod's worker the message to fail the pod, without a grace period."""
+        # `title` is the pod's "namespace/name".
         log.warning("evicting a pod", pod=worker.title, why=why)
         await self._registry.tell(worker, events.PodFailed(events.EVICTED, why, grace_ns=0))
 
@@ -266,9 +267,9 @@ def _exceeded_limit(worker: PodWorker) -> str | None:
     }
     containers = {}
     for container in pod.spec.containers:
-        # The directory with the logs of all the container's starts.
-        logs = directory.log(container.name, 1).parent
-        # The working directory that a container without a workingDir gets.
+        # The log files of all runs are in one directory, so any run's file leads to it.
+        logs = directory.log(container.name, run=1).parent
+        # In Orchestra a container may have no image. If it has no workingDir either, it works in this folder.
         work = directory.work(container.name)
         state = worker.state.container(container.name)
         # The writable layer of the container's current start: the files that it wrote outside of volumes.

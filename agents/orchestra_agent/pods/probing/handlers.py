@@ -2,10 +2,10 @@
 
 `probes.py` calls it for probes, and `pods/containers/runner.py` for hooks. Most messages copy the kubelet's.
 
-If a pod shares the node's network, the node may choose a free port for a declared containerPort, and pass it
-to the program in a variable such as PORT. Handlers connect to the port on which the program really listens.
-A `HostPort` has the declared `container_port`, the real `host_port`, and in `host` the IP address on which
-the program listens, or "".
+Unlike in Kubernetes, a program may listen on another port than its declared containerPort. If pods share the
+node's network, the node agent may pick a free port and pass it to the program in a variable such as PORT.
+Handlers connect to that port. A `HostPort` has the declared `container_port`, the `host_port` on which the
+program really listens, and in `host` the IP address on which it listens, or "".
 """
 
 import asyncio
@@ -87,17 +87,18 @@ class HandlerRunner:
                     await self._connect_tcp(handler.tcpSocket)
                     return ProbeOutcome(passed=True)
                 check = self._probe_grpc(handler.grpc, timeout_s)
-                address, _ = self.address_of("", intstr.of(handler.grpc.port))
+                address, _ = self.address_of(host="", handler_port=intstr.of(handler.grpc.port))
                 if netns.pod_network.is_internal_address(address):
-                    # A rootless agent keeps the pod network in a separate network namespace, and this address
-                    # is reachable only there. A gRPC channel creates its own sockets, so it needs an event
-                    # loop in a thread inside that namespace. `in_pod_network` wraps a function to run there.
-                    return await asyncio.to_thread(netns.in_pod_network(asyncio.run), check)
+                    # The node agent runs without root, and can reach this address only from inside a separate
+                    # network namespace. gRPC opens its own sockets, so run the whole check in that namespace,
+                    # in a thread with its own event loop.
+                    run_in_namespace = netns.in_pod_network(asyncio.run)
+                    return await asyncio.to_thread(run_in_namespace, check)
                 return await check
         except TimeoutError:
             return _timed_out(handler.exec.command, timeout_s)
         except HttpFailure as failure:
-            return ProbeOutcome(False, str(failure))
+            return ProbeOutcome(passed=False, message=str(failure))
         except (OSError, ValueError, OrchestraError) as error:
             return ProbeOutcome(False, str(error) or type(error).__name__, errored=True)
 
@@ -152,6 +153,7 @@ class HandlerRunner:
     async def _probe_http(self, action: core.HTTPGetAction) -> ProbeOutcome:
         code, body = await get(self._url(action), _headers(action))
         if 300 <= code < 400:
+            # As in the kubelet, a redirect that was not followed counts as a success with a warning.
             return ProbeOutcome(
                 True, f"Probe terminated redirects, Response body: {body.decode(errors='replace')}"
             )
@@ -160,7 +162,7 @@ class HandlerRunner:
         return ProbeOutcome(False, f"HTTP probe failed with statuscode: {code}")
 
     async def _probe_grpc(self, action: core.GRPCAction, timeout_s: float) -> ProbeOutcome:
-        address = host_port(*self.address_of("", intstr.of(action.port)))
+        address = host_port(*self.address_of(host="", handler_port=intstr.of(action.port)))
         # The messages are encoded by hand. 0x0a is the protobuf tag of HealthCheckRequest.service, and 0x08
         # is that of HealthCheckResponse.status, where 1 means SERVING.
         name = action.service.encode()
@@ -175,14 +177,14 @@ class HandlerRunner:
         if status == 1:
             return ProbeOutcome(passed=True)
         status_name = _GRPC_HEALTH_STATUSES[status] if status < len(_GRPC_HEALTH_STATUSES) else str(status)
-        return ProbeOutcome(False, f'service unhealthy (responded with "{status_name}")')
+        return ProbeOutcome(passed=False, message=f'service unhealthy (responded with "{status_name}")')
 
 
 def _timed_out(command: Sequence[str], timeout_s: float) -> ProbeOutcome:
     """Returns the outcome of a handler that has timed out.
 
-    The message is the same whether the node agent or the runtime notices the timeout, so that Events are
-    aggregated.
+    The message is the same whether the node agent or the runtime notices the timeout, so that repeated
+    timeouts are counted in one Kubernetes Event.
     """
     message = f"timed out after {timeout_s:g}s"
     return ProbeOutcome(False, f'command timed out: "{" ".join(command)}" {message}' if command else message)

@@ -1,24 +1,24 @@
 """Detects a sharp rise of a container's CPU or memory, which `load_watch.py` reports to autoscalers at once.
 
-The node normally reports a container's usage every 15 seconds, when the master asks for it. These are the
-regular reports. Measuring over a shorter time exaggerates every burst. So a rise has to last for several
-samples, and has to exceed both the last reported value and the container's recent peaks. A periodic or noisy
-load is left to the regular reports, which give its mean. docs/pod-loads.md has examples.
+Normally the control plane queries a container's usage every 15 seconds, and gets its mean over that time.
+These are the regular reports. An early report covers a shorter time, which exaggerates every burst. So a rise
+has to last for several samples, and has to exceed both the last reported value and the container's recent
+peaks. A periodic or noisy load is left to the regular reports. docs/pod-loads.md has examples.
 """
 
 from collections import deque
 from itertools import accumulate
 from typing import Final
 
-# A span is the number of samples, half a second apart, for which a rise must last. Either span suffices. The
-# shorter one ignores a burst of up to one second, which affects at most three samples. A rise is compared
-# with the highest earlier mean over the same span. Earlier bursts can thus hide it in the shorter span, but
-# they average out in the longer one.
+# A span is a number of consecutive samples, which are half a second apart. There is a rise if the newest 4
+# samples, or the newest 12, all exceed the highest earlier mean of equally many samples by RISE_FACTOR.
+# The span of 4 reacts quickly, yet ignores a one-second burst, which affects at most 3 samples. The span of
+# 12 is for a container that had short bursts earlier: they raise a mean of 12 samples less than one of 4.
 RISE_SPANS: Final = (4, 12)
 # The number of samples to keep. They cover 75 seconds, so that work that recurs every minute is among them.
 HISTORY_SAMPLES: Final = 150
-# The factor by which a rise must exceed the earlier level. Autoscalers ignore changes of up to a tenth, and
-# the regular reports come soon enough for changes below this factor.
+# The factor by which a rise must exceed the earlier level. It is well above a HorizontalPodAutoscaler's
+# default tolerance of 10%. Smaller rises can wait for the next regular report.
 RISE_FACTOR: Final = 1.25
 
 
@@ -36,15 +36,14 @@ class SpikeDetector:
         self._samples: deque[int] = deque(maxlen=HISTORY_SAMPLES)
         # The value that samples must exceed, derived from the last report. It is infinite before any report.
         self._threshold = float("inf")
-        # How many of the newest samples in a row exceed `_threshold`. It may be too high, since it only
-        # serves to skip the scan of `_samples` while a rise is impossible.
+        # An optimization: `add` scans `_samples` only when this has reached the shorter span. It counts the
+        # consecutive samples above `_threshold`. Overcounting is harmless, as the scan checks them again.
         self._streak = 0
 
     def record_reported(self, value: int) -> None:
         """Records the value that was last reported to the autoscalers."""
         self._threshold = self._threshold_for(value)
-        # Recent samples may already exceed the new threshold, so let `add` scan them without waiting for a
-        # new streak.
+        # The newest samples may already exceed the new threshold. Assume so, and let `add` check them.
         self._streak = RISE_SPANS[0]
 
     def add(self, sample: int) -> int:

@@ -1,7 +1,7 @@
 """Runs admission for CONNECT requests: exec, attach, portforward and proxy.
 
-That includes admission webhooks and ValidatingAdmissionPolicies. The modules that register these REST routes
-for pods, Services and nodes wrap their handlers with it.
+That includes admission webhooks and ValidatingAdmissionPolicies. The handlers of these subresources of pods,
+Services and nodes are wrapped in `with_admission`. A call's `target` is its parsed URL path.
 """
 
 from typing import Any, Final
@@ -37,6 +37,7 @@ def _connect_options(call: RestCall) -> dict[str, Any]:
         return {"path": unquote(call.target.path_suffix)}
     if subresource == "portforward":
         ports = (each for text in query.all("ports") for each in text.split(","))
+        # A port number has at most five digits.
         return {"ports": [int(each) for each in ports if each.isdecimal() and len(each) < 6]}
     command = list(query.all("command")) if subresource == "exec" else []
     # `query.flag` is true if the parameter is present with any value except 0 and false.

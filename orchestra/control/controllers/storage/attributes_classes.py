@@ -24,9 +24,9 @@ class AttributesClassesReconciler:
     """Finishes the deletion of unused VolumeAttributesClasses. The keys are the names of the classes."""
 
     def __init__(self, context: ControllerContext) -> None:
-        # `context.objects` is the store of API objects. Its random generator adds jitter to the retries.
+        # `context.objects` is the store of API objects. `rng` is a random generator, for the retries' jitter.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
-        # Remembers each write, so that the next reconcile can wait until the informer's cache has it.
+        # Writes to the store, and lets the next reconcile wait until the informer's cache shows that write.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._classes = context.informers.of(VOLUME_ATTRIBUTES_CLASS)
         # The informers of the two kinds that can refer to a class.
@@ -55,7 +55,7 @@ class AttributesClassesReconciler:
     async def reconcile(self, key: str) -> ReconcileResult:
         """Removes the finalizer from a deleted class that is not in use."""
         await self._writes.wait_until_cached(key, self._classes)
-        attributes_class = self._classes.get("", key)
+        attributes_class = self._classes.get(namespace="", name=key)
         if attributes_class is None or not attributes_class.metadata.HasField("deletionTimestamp"):
             return DONE
         for users in self._users:

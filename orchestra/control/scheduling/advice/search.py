@@ -55,8 +55,7 @@ from orchestra.objects.volumes import claim_names
 from orchestra.pb import core, meta
 
 ADVICE_MAX: Final = 3
-# The search ends when its simulations have cost this much in total. One simulation costs the number of nodes,
-# plus 5 for each waiting pod. If the pods have PersistentVolumeClaims, each costs the number of nodes, not 5.
+# The search ends when the estimated work of its simulations exceeds this. `_try_changes` has the estimate.
 WORK_MAX: Final = 400_000
 _COMBINATIONS_PER_NODE: Final = 4
 # Without a measured peak usage, the advice leaves a pod at least this fraction of what it requests now.
@@ -111,7 +110,8 @@ class AdviceSearch:
         for changes, scarce in self._combinations(nearest):
             advice = self._try_lower_requests([*unblocking, *changes], scarce)
             found.append(advice)
-            # An edit of the template starts a rollout, in which an old pod may have to leave first.
+            # An edit of the template starts a rollout. Its new pods may fit only after an old pod is deleted,
+            # so try again with a higher maxUnavailable.
             if (scarce or any(each.edit for each in changes)) and (advice is None or advice.outcome.stuck):
                 found += [
                     self._try_lower_requests([*unblocking, *changes, each], scarce)
@@ -134,7 +134,7 @@ class AdviceSearch:
         outcome = advice.outcome
         # `placements` has the pods that the simulation has placed, and `victims` the pods that each preempts.
         victims = sum(len(each.victims) for each in outcome.placements)
-        # Preempting other pods counts like one more change that affects other pods (WIDE).
+        # Preemption adds as much impact as a change that affects other pods (WIDE).
         impact = advice.impact + ChangeImpact.WIDE if victims else advice.impact
         return outcome.stuck is not None, impact, -outcome.placed, victims
 
@@ -190,6 +190,8 @@ class AdviceSearch:
                     subject = change.edit_subject(subject)
             if edits := [change.edit for change in changes if change.edit]:
                 subject = subject.edited(edits)
+            # A rough estimate, in units of the work for one node. A pod with PersistentVolumeClaims is
+            # assumed to cost one unit for each node.
             work_per_pod = len(model.nodes) if claim_names(self._pod) else 5
             self._work += len(model.nodes) + work_per_pod * len(subject.waiting)
             outcome = simulate(model, subject)
@@ -198,7 +200,8 @@ class AdviceSearch:
     def _try_lower_requests(self, others: Sequence[ProposedChange], scarce: Sequence[str]) -> Advice | None:
         """Tries the changes `others` together with lower requests of the `scarce` resources.
 
-        It lowers the requests no further than is needed to place as many pods as the lowest caps would.
+        It first tries the lowest possible caps, to see how many pods can be placed. Then it raises each cap
+        as far as it can while that many pods are still placed.
         """
         ranges = {resource: self._possible_caps(resource) for resource in scarce}
         if not all(ranges.values()):
@@ -221,10 +224,11 @@ class AdviceSearch:
     def _editable_requests(self, resource: str) -> dict[str, int]:
         """Returns the requests by container name, without containers that admission has injected.
 
-        The key WHOLE_POD, which is "", is always present, and has the request in the pod's `spec.resources`.
+        The pod-level request (`spec.resources`) is under the key WHOLE_POD, which is "". It is 0 if unset.
         """
-        # `spec_of` returns the pod spec as the user wrote it. Only the containers named there are included.
-        return requests_in(self._pod.spec, resource, resources_in(spec_of(self._subject.source)))
+        # `spec_of` returns the pod spec as the user wrote it.
+        names = resources_in(spec_of(self._subject.source)).keys()
+        return requests_in(self._pod.spec, resource, names)
 
     def _possible_caps(self, resource: str) -> range:
         """Returns the caps, in ascending order, that still leave the pod what it is known to need."""
@@ -232,6 +236,8 @@ class AdviceSearch:
         spec = self._pod.spec
         step = REQUEST_STEPS[resource]
         use = measured_usage(resource, (*self._subject.placed, *self._subject.outdated), self._usages)
+        # `use.amount` is the highest usage among these pods: their peak so far if `is_peak`, else the current
+        # usage.
         floor = use.amount if use else 0
         if use is None or not use.is_peak:
             # The fraction applies to the effective request of the whole pod.
@@ -246,13 +252,15 @@ class AdviceSearch:
 
     def _lower_request(self, resource: str, cap: int) -> ProposedChange:
         requested = self._editable_requests(resource)
-        names = [name or "the pod" for name, amount in requested.items() if amount > cap]
+        names = [
+            "the pod" if name == WHOLE_POD else name for name, amount in requested.items() if amount > cap
+        ]
         # Say whose request it is, unless the pod has one container and no pod-level request (WHOLE_POD).
         whose = f" of {abbreviated_list(names)}" if len(requested) > 2 or requested[WHOLE_POD] else ""
         largest = max(requested.values())
         use = measured_usage(resource, (*self._subject.placed, *self._subject.outdated), self._usages)
-        # A lower request is safe if the peak usage is known (SMALL). Otherwise it counts as an ordinary
-        # change of a setting if at least half of the request remains (SETTING), and else as a guess (LARGE).
+        # The impacts are ordered SMALL < SETTING < LARGE. Lowering a request is safe if the peak usage is
+        # known. Without that, it is riskier, and most of all if less than half of the request remains.
         if use and use.is_peak:
             impact = ChangeImpact.SMALL
         elif 2 * cap >= largest:
@@ -264,10 +272,11 @@ class AdviceSearch:
         return ProposedChange(text, impact, edit=cap_requests(resource, requested, cap))
 
     def _raise_max_unavailable(self) -> Iterator[ProposedChange]:
-        """Yields a change of a Deployment's maxUnavailable that lets one more old pod leave."""
+        """Yields a change of a Deployment's maxUnavailable that lets the rollout delete one more old pod."""
         subject = self._subject
         source = self._subject.source
         running = sum(bool(pod.spec.nodeName) for pod in (*subject.placed, *subject.outdated))
+        # One more than the number of replicas that lack a node.
         count = max(0, subject.replicas - running) + 1
         # `subject.unavailable` is the current maxUnavailable.
         if kind_of(source) is DEPLOYMENT and running and count > subject.unavailable:

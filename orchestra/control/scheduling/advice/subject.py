@@ -34,7 +34,7 @@ _DRAFT: Final = "draft/"
 class ReplacementOrder(Enum):
     """How a controller replaces its pods."""
 
-    # Like a Deployment: any old pod leaves as soon as enough pods are available.
+    # Like a Deployment: old and new pods are not paired. Their numbers decide when an old pod may leave.
     COUNTED = auto()
     # Like a StatefulSet: a new pod replaces the old pod of the same name.
     BY_NAME = auto()
@@ -57,9 +57,9 @@ class SchedulingSubject:
 
     # The pod or the workload, as the cluster or a manifest has it.
     source: "ObjectWithSpec"
-    # The pods of the present template that have a node.
+    # The pods of the workload's current pod template that have a node.
     placed: Sequence[core.Pod] = ()
-    # The pods of the present template that need a node, whether or not they exist yet.
+    # The pods of that template that need a node, whether or not they exist yet.
     waiting: Sequence[core.Pod] = ()
     # The pods of older templates, in the order in which they leave.
     outdated: Sequence[core.Pod] = ()
@@ -75,7 +75,7 @@ class SchedulingSubject:
     refusal: str = ""
     # Whether an autoscaler sets the replicas, and so would undo a change of them.
     is_autoscaled: bool = False
-    # The command-line flags with which the user has chosen the cluster. Each suggested command repeats them.
+    # The user's --context and --server flags, to repeat in the commands that the advice suggests.
     flags: Sequence[str] = ()
 
     @property
@@ -91,7 +91,8 @@ class SchedulingSubject:
             running = sum(bool(pod.spec.nodeName) for pod in self.outdated)
             gone = 0
             for index, pod in enumerate(self.waiting):
-                # One old pod stays for each new pod that is still to be placed, minus maxUnavailable.
+                # For availability, as many old pods must keep running as there are new pods still to be
+                # placed, less maxUnavailable. The other old pods leave before this pod is placed.
                 staying = min(running, max(0, len(self.waiting) - index - self.unavailable))
                 yield PlacementStep(pod, old[gone : len(old) - staying])
                 gone = len(old) - staying
@@ -150,8 +151,8 @@ def _edited_pod(pod: core.Pod, edits: Sequence[SpecEdit], *, rolls: bool) -> cor
     if not rolls:
         return fresh
     fresh.metadata.uid = draft_uid(pod.metadata.uid)
-    # A new template has a new hash, in the label pod-template-hash or controller-revision-hash.
-    # matchLabelKeys copies it into the selectors of pod affinity, anti-affinity and topology spread.
+    # A new template has a new hash, in the label pod-template-hash or controller-revision-hash. Replace the
+    # old hash there, and in the affinity and topology spread selectors that got it through matchLabelKeys.
     terms: list[core.PodAffinityTerm | core.TopologySpreadConstraint] = [*affinity_terms(fresh.spec)]
     terms += fresh.spec.topologySpreadConstraints
     for key in {HASH_LABEL, REVISION_LABEL}.intersection(fresh.metadata.labels):

@@ -1,8 +1,8 @@
 """The "shape" of a pod: all fields that the scheduler reads, as one immutable, hashable value.
 
-Filters and scores take a PodShape instead of a Pod. The replicas of a workload have equal shapes, so they
-share one object in memory, and results can be cached by shape. Shapes are themselves cached by the pod's
-"excerpt": its serialized form without the fields that are irrelevant to scheduling (see `shape_keys.py`).
+The filter and score plugins take a PodShape instead of a Pod. The replicas of a workload have equal shapes,
+so they share one object in memory, and results can be cached by shape. Shapes are themselves cached by the
+pod's "excerpt": its serialized form without the fields that scheduling ignores (see `shape_keys.py`).
 
 Repeated protobuf fields are read through `[:]`, because a slice is faster to iterate than the field itself.
 """
@@ -32,7 +32,7 @@ ANY_ADDRESS = "0.0.0.0"
 _EXCERPT_BYTES_MAX = 8192
 # The cache is large because pods of thousands of templates may arrive interleaved, as after a loss of nodes.
 _SHAPES_KEPT = 8192
-# A namespace for shapes that no affinity term may select. It is not a valid name, so no real pod has it.
+# An invalid namespace name. A shape in this namespace is not matched by terms that name real namespaces.
 NO_NAMESPACE = " "
 
 _decode_affinity = lru_cache(256)(core.NodeAffinity.FromString)
@@ -81,11 +81,11 @@ class PodShape:
     owner: str = ""
     # The features that the pod needs from the node's container runtime, such as "privileged".
     isolation: tuple[str, ...] = ()
-    # Why the pod needs a network namespace of its own, such as "net.* sysctls", or "". Only a pod without
-    # such a reason can run on a node that has no pod network, where it shares the host's network.
+    # Why the pod needs a network namespace of its own, such as "net.* sysctls", or "". Such a pod must avoid
+    # the nodes that, unlike in Kubernetes, run all their pods in the host's network.
     needs_pod_network: str = ""
     # The name of a NetworkPolicy that selects the pod, or "". It keeps the pod off nodes that cannot enforce
-    # NetworkPolicies. Callers leave it empty when they only record a pod that already has a node.
+    # NetworkPolicies. It may be left empty for a pod that already has a node.
     policy: str = ""
     images: tuple[str, ...] = ()
     # The constraints from the pod's PersistentVolumeClaims, each as (names of the allowed nodes, rejection
@@ -118,9 +118,10 @@ _MEMORY_PRESSURE = Toleration(
 
 
 def requests_of(pod: core.Pod) -> dict[str, int]:
-    """Returns the pod's effective requests, by resource: the containers' peak total, plus the pod's overhead.
+    """Returns the pod's effective requests by resource, including init containers and the pod's overhead.
 
     `pod_amounts` computes them from a spec. An "amount" is a quantity as an integer, in millicores for cpu.
+    A Quantity message has its text, such as "250m", in the field `string`.
 
     During an in-place resize, a container counts with the larger of its old and its new request. If the
     resize is infeasible, only the old request counts. Source: Kubernetes' PodRequests.
@@ -213,16 +214,16 @@ def as_placed(shape: PodShape) -> PodShape:
 
 @lru_cache(_SHAPES_KEPT)
 def _interned(shape: PodShape) -> PodShape:
-    """Returns one shared instance for equal shapes. The cache outlives the pod, so pass no large shapes."""
+    """Returns one shared instance for equal shapes. The cache keeps thousands, so pass no large shapes."""
     return shape
 
 
-# The same function with a separate, smaller cache, for `as_placed`, whose shapes have no size limit.
+# The same function with a smaller cache, because `as_placed` also passes shapes of very large pods.
 _interned_placed = lru_cache(1024)(_interned.__wrapped__)
 
 
 def without_inter_pod_rules(shape: PodShape) -> PodShape:
-    """Returns a shape that needs the same of a node, but that no inter-pod rule applies to.
+    """Returns a shape with the same requests and node constraints, that no inter-pod rule applies to.
 
     Callers use it to test whether a pod would fit if pod affinity and topology spread did not count.
     """

@@ -29,7 +29,8 @@ class NodePolicies:
 
     def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
         """Returns a reason if a policy would not be enforced. It includes the cause that the node reports."""
-        # `shape.policy` is the name of a NetworkPolicy that selects the pod, or "".
+        # `shape.policy` is the name of a NetworkPolicy that selects the pod, or "". `why_no_policies` says
+        # why the node cannot enforce NetworkPolicies, and is "" if it can.
         if shape.policy and node.why_no_policies:
             return f'node(s) could not enforce NetworkPolicy "{shape.policy}" ({node.why_no_policies[:200]})'
         return None

@@ -39,7 +39,7 @@ from orchestra.objects.syntax.tree import TreeNode
 from orchestra.objects.syntax.yaml_writer import yaml_text
 
 # In Orchestra's own format, these keys may be set at the top for all hosts, and also for a single host.
-# "master" and "agent" hold the flags of those two programs.
+# "master" and "agent" hold command-line flags for the host's control plane process and for its node agent.
 _SHARED_KEYS = ("user", "port", "ssh-options", "master", "agent", "labels")
 _HOST_KEYS = ("name", "address", "roles", *_SHARED_KEYS)
 # Matches a first line that begins a YAML document, as opposed to Ansible's INI format.
@@ -48,7 +48,7 @@ _YAML_START = re.compile(r"---|\{|- |[^\s=]*[^\s=:]:(\s|$)")
 
 def parse_hosts(patterns: Iterable[str]) -> tuple[InventoryHost, ...]:
     """Returns the hosts named by arguments of the form [user@]host[:port]. Raises: UsageError."""
-    # `add_host` stores each host under a key that identifies its machine, and refuses a duplicate.
+    # `add_host` stores each host under (target, port, ssh options), and refuses a duplicate.
     hosts: dict[tuple[object, ...], InventoryHost] = {}
     try:
         for pattern in patterns:
@@ -64,7 +64,7 @@ def load_inventory(path: Path) -> Inventory:
     # This puts the file's path and the line number before the message of any error.
     with locate_errors(path):
         text = read_text(path)
-        # A dynamic inventory is a program, and a vault is encrypted.
+        # Refuses Ansible's dynamic inventories, which are scripts, and files encrypted with Ansible Vault.
         if text.startswith(("#!", "$ANSIBLE_VAULT")):
             raise InventoryError(0, "only Ansible reads this: use what `ansible-inventory --list -y` prints")
         if not _is_yaml(path, text):
@@ -115,10 +115,10 @@ def _is_ansible(root: TreeNode) -> bool:
 
 def _read_orchestra_format(root: TreeNode) -> Inventory:
     """Reads an inventory in Orchestra's own format."""
-    given = mapping_entries(root, "the inventory", ("name", "hosts", *_SHARED_KEYS))
+    given = mapping_entries(root, what="the inventory", known=("name", "hosts", *_SHARED_KEYS))
     # This template carries the settings that apply to all hosts.
-    shared = _with_settings(InventoryHost(""), root, _SHARED_KEYS)
-    entries = given.get("hosts", TreeNode(0, None))
+    shared = _with_settings(InventoryHost(target=""), root, _SHARED_KEYS)
+    entries = given.get("hosts", TreeNode(line=0, value=None))
     if not isinstance(entries.value, list | None):
         raise InventoryError(root.line_at(("hosts",)), "hosts must be a list, like [pi@pi1, pi@pi2]")
     hosts: dict[tuple[object, ...], InventoryHost] = {}

@@ -15,8 +15,8 @@ from orchestra.objects.cel.types import ERROR, CelType
 
 # The variable in which a macro collects its result. Expressions cannot name it.
 ACCUMULATOR: Final = "@result"
-# A fold with this loop variable does not loop. It means "let the accumulator be `start` in `result`", which
-# macros such as `optMap` use to define a local variable.
+# Macros such as `optMap` define a local variable by a fold over an empty list, with this as its loop
+# variable. The local variable is the accumulator: it is set to `start`, and then `result` is evaluated.
 UNUSED_VARIABLE: Final = "#unused"
 
 
@@ -28,7 +28,7 @@ class ExprNode:
     | const          |                    | the value               |                                       |
     | ident, message | its name           |                         |                                       |
     | select, has    | the field          |                         | the operand                           |
-    | call           | the function       | whether it is a method  | the receiver first                    |
+    | call           | the function       | whether it is a method  | the receiver (if any), the arguments  |
     | list           |                    | the optional positions  | the items                             |
     | map            |                    | the optional positions  | a key, its value, and so on           |
     | fold           | the accumulator    | the loop's variables    | range, start, condition, step, result |

@@ -1,8 +1,8 @@
 """The audit log: one line of JSON for each call, with the field names of Kubernetes' audit events.
 
-The access control of a master (a control plane server) records the calls, in `guard.py` and `gate.py`. A
-background task writes the records in batches, and rotates the file. `Attributes` is what a call asks for: its
-verb, resource, namespace and name, as in Kubernetes' authorization.
+A master (a control plane server) passes the API calls that it serves to `AuditLog.record`. A background task
+writes the records in batches, and rotates the file. `Attributes` is what a call asks for: its verb, resource,
+namespace and name, as in Kubernetes' authorization.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ log = get_logger("audit")
 
 # The audit levels, each with the calls that it records. NONE records nothing.
 NONE: Final = "none"
-# Denied calls, writes, commands in pods, and reads of Secrets and of snapshots of the cluster's database.
+# Denied calls, writes, `exec` in pods, and reads of Secrets and of snapshots of the cluster's database.
 CHANGES: Final = "changes"
 # Every call.
 METADATA: Final = "metadata"
@@ -37,9 +37,9 @@ _TEXT_BYTES_MAX: Final = 320
 _GROUPS_MAX: Final = 64
 # The resources whose reads the level `changes` records.
 _SENSITIVE_RESOURCES: Final = ("secrets", "snapshots")
-# The resources that stand for calls to the etcd-compatible API, which masters also serve. They are in
-# ORCHESTRA_API_GROUP, which is orchestra.dev. The level `changes` omits them, because programs that use that
-# API as a database write thousands of keys a second.
+# Masters also serve etcd's API. Its calls are authorized as requests for these resources of the API group
+# orchestra.dev, so "leases" are etcd's leases here. The level `changes` omits writes to them, because a
+# program that uses etcd's API as its database may write thousands of keys a second.
 _ETCD_RESOURCES: Final = ("keys", "leases")
 
 
@@ -80,7 +80,7 @@ class AuditLog:
             return self.level != NONE
         if attributes.verb in READ_VERBS:
             return attributes.resource in _SENSITIVE_RESOURCES
-        # The verb "connect" stands for a node's agent (like the kubelet) that connects to the master.
+        # Node agents and other masters use the verb "connect" to talk to this master. That is not recorded.
         return attributes.verb != "connect" and not (
             attributes.group == ORCHESTRA_API_GROUP and attributes.resource in _ETCD_RESOURCES
         )
@@ -99,7 +99,7 @@ class AuditLog:
 
         `method` is the call's path, and `source` the caller's HOST:PORT. `effective_user` is the user that
         `user` impersonates, or else `user` itself. `code` is the name of the gRPC status code, or "" for a
-        stream that is just beginning. `extra_fields` are added to the event.
+        streaming call that has started and has no status yet. `extra_fields` are added to the event.
         """
         if self.level == NONE:
             return

@@ -2,9 +2,9 @@
 
 As in Kubernetes, a request belongs to a flow (usually one user's requests) within a priority level, and a
 seat is the permission for one request to be in progress. `Seats` limits that concurrency. `Pacing` is
-Orchestra's addition: it divides the event loop's time between the flows. Its unit is a step, which is the
-code that a request runs from one suspension to the next. Each step is charged to one of two lanes, which are
-budgets of loop time: the main lane is for all flows, and the quick lane is for flows that use little time.
+Orchestra's addition: it divides the event loop's time between the flows. It measures steps. A step is what a
+request's coroutine runs between two suspensions. Each step's duration is charged to one of two lanes, which
+are budgets of loop time: the main lane is for all flows, and the quick lane for flows that use little time.
 
 `FlowControl` in `security/access/filters` calls both classes, and passes in the monotonic time in seconds.
 """
@@ -28,8 +28,8 @@ _LIGHT_USAGE_MAX: Final = 0.1
 WAIT_SECONDS_MAX: Final = 15.0
 # A request that has waited this long for I/O is idle. It loses its seat if another request needs one.
 IDLE_SECONDS: Final = 1.0
-# The most seats that a single flow may hold while it is light, and while it is heavy. Running more of its
-# requests at once would not finish them sooner. Priority levels without queues ignore these limits.
+# The most seats that one flow may hold: LIGHT_SEATS while the flow is light, HEAVY_SEATS while it is heavy.
+# Priority levels without queues ignore these limits.
 LIGHT_SEATS: Final = 32
 HEAVY_SEATS: Final = 4
 # Unused flows are removed only from a level that has at least this many flows.
@@ -51,8 +51,8 @@ _ALONE_FRACTION: Final = 0.85
 _ALONE_SECONDS: Final = 0.5
 # An unused lane accumulates up to this much credit, so that a burst of short steps does not wait.
 _BURST_SECONDS: Final = 0.04
-# A step counts against its lane's budget with at most this duration, but in full towards the usage of its
-# flow and level. The cap is for work in a thread, which counts as one long step but does not block the loop.
+# The most that one step is charged to its lane. Work in a thread is charged as one long step, and without
+# this cap it would block the lane for long, although the loop was free. The usage of a flow has no such cap.
 _STEP_SECONDS_MAX: Final = 0.1
 
 
@@ -84,8 +84,9 @@ def limits_of(level: flowcontrol.PriorityLevelConfiguration, all_shares: int) ->
     if limited.HasField("borrowingLimitPercent"):
         borrowable = round(nominal * limited.borrowingLimitPercent / 100)
     else:
-        # Unlike in Kubernetes, a full level borrows other levels' free seats immediately. So a level with the
-        # limitResponse `Reject` may not borrow by default, or it would hardly ever reject a request.
+        # The configuration sets no borrowing limit. A level with queues may then borrow any number of seats.
+        # A level without queues (limitResponse `Reject`) gets none, or it would hardly ever reject a request:
+        # here a free seat is borrowed at once, whereas Kubernetes redistributes seats periodically.
         borrowable = SEATS if queuing.queues else 0
     queues = (min(n * queuing.queueLengthLimit, _QUEUED_MAX) for n in (queuing.handSize, queuing.queues))
     return LevelLimits(nominal, lendable, borrowable, *queues)
@@ -114,7 +115,7 @@ class LoopUsage:
 
 
 class PriorityLevel(LoopUsage):
-    """A priority level at one master."""
+    """The state of a priority level in this API server."""
 
     def __init__(self, name: str) -> None:
         super().__init__()
@@ -176,8 +177,8 @@ class Ticket:
 
     def __init__(self, flow: Flow) -> None:
         self.flow = flow
-        # When the request began to wait for I/O, such as a client, a disk or a webhook. It is infinite
-        # before the first step, and while `Pacing` delays the request.
+        # When the request began to wait for I/O, such as a client, a disk or a webhook. Infinity means that
+        # it is not idle: it has not run yet, or `Pacing` delays it.
         self.idle_since = math.inf
 
 
@@ -196,8 +197,8 @@ class Seats:
     """Limits the requests that each priority level has in progress. Further requests wait, or are rejected.
 
     Each flow has a queue of its own, so Kubernetes' shuffle sharding is not needed: `handSize` queues of
-    `queueLengthLimit` requests become one queue with the same total length. The class keeps at most about
-    twice as many flows as were active in the last few seconds.
+    `queueLengthLimit` requests become one queue with the same total length. `get_flow` removes unused flows
+    from time to time, to bound the memory.
     """
 
     def __init__(self) -> None:
@@ -335,9 +336,9 @@ class Pacing:
     """Divides the event loop's time between flows, by deciding which request runs its next step.
 
     Only one request computes at a time, so seats alone do not limit how much a flow delays the others. Each
-    step is therefore timed, and its lane is then blocked for a proportional time. That leaves the loop free
-    at short intervals for Raft, the controllers and other callers. A step that finds its lane blocked waits,
-    and waiting steps resume in a fair order.
+    step is therefore timed, and blocks its lane: if the lane may use half of the loop's time, a step of 1 ms
+    blocks it for 2 ms. The remaining time is left for other work, such as the controllers. A step that finds
+    its lane blocked waits, and waiting steps resume in a fair order.
 
     All flows share the main lane. Light flows can also use the quick lane, and so bypass the waiting steps.
     """
@@ -351,11 +352,12 @@ class Pacing:
         self._resumed: Ticket | None = None
         # The flow of the most recent step.
         self._last_flow: Flow | None = None
-        # When the steps last changed from one flow to another, or an exempt request arrived.
+        # The last time at which more than one caller was active: a step followed one of another flow, or an
+        # exempt request arrived. The main lane gets _ALONE_FRACTION once this is _ALONE_SECONDS ago.
         self._shared_at = -_ALONE_SECONDS
 
     def note_exempt(self, now: float) -> None:
-        """Notes a request that is exempt from pacing, so that no flow counts as the only active one."""
+        """Notes a request that bypasses pacing. It competes for the loop, so no flow is alone right now."""
         self._shared_at = now
 
     def free_lane(self, flow: Flow, now: float) -> Lane | None:
@@ -397,7 +399,11 @@ class Pacing:
         return self.main.free_at if self.waiting and self._resumed is None else None
 
     def resume(self, now: float) -> Ticket:
-        """Returns the next request, from the least used flow of the level furthest below its share."""
+        """Returns the waiting request that runs next.
+
+        It picks the level with the lowest recent usage per nominal seat, and in that level the flow with the
+        lowest recent usage.
+        """
         level = min(self.waiting, key=lambda each: each.recent_usage(now) / (each.limits.nominal or 1))
         flow = min(self.waiting[level], key=lambda each: each.recent_usage(now))
         self._resumed = ticket = flow.waiting_steps[0]

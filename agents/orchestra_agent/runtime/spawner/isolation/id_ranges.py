@@ -16,23 +16,24 @@ from collections.abc import Iterable, Iterator
 SIZE = 1 << 16
 FIRST = 0x7800_0000
 COUNT = 2046
-# Each range in use has a lock on one byte of this file, so that several nodes on one machine take different
-# ranges.
+# Each range in use has a lock on the byte of this file at the range's index. One machine may run several
+# Orchestra nodes, and the locks keep them from taking the same range.
 _LOCK_FILE = "/run/orchestra-user-ids.lock"
+# The fcntl command for a non-blocking lock that belongs to an open file description, not to a process.
 _F_OFD_SETLK = 37
 _ACCOUNT_FILES = ("/etc/passwd", "/etc/group")
 _SUBORDINATE_ID_FILES = ("/etc/subuid", "/etc/subgid")
 
 
 def reserve(pod: str, record: str) -> tuple[int, int]:
-    """Reserves a free range. Returns its first id, and a descriptor that holds it until it is closed.
+    """Reserves a free range. Returns its first id, and a file descriptor. Closing that frees the range.
 
     `pod` is the pod's metadata.uid. The range is written to the file `record`, so that the pod gets the same
     range after a restart of the container runtime. Raises: OSError.
     """
     recorded = _read(record).strip()
-    # A restart of the runtime releases all locks, so a new pod could take an older pod's range before that
-    # pod reserves it again. To make this unlikely, a new pod starts its search at an index given by its uid.
+    # A pod with a record tries its old range first. A restart of the runtime releases all locks, so a new pod
+    # could take that range earlier. To make this unlikely, new pods start at an index derived from `pod`.
     start = (int(recorded) - FIRST) // SIZE if recorded.isdigit() else int.from_bytes(pod.encode(), "big")
     taken = taken_ranges(
         b"\n".join(map(_read, _ACCOUNT_FILES)), b"\n".join(map(_read, _SUBORDINATE_ID_FILES))

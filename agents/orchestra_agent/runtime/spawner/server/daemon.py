@@ -1,9 +1,9 @@
-"""The spawner's event loop, and its handlers for the agent's requests, which `protocol` documents.
+"""The event loop of the spawner, the process that starts a node's containers and is their parent.
 
-The spawner is the parent of every container on the node, and outlives the agent. `Forker` creates sandboxes
-and processes, and `ProcessSupervisor` watches the processes until they have ended. The spawner also holds
-what must survive a restart of the agent: the pods' checkpoints, listening sockets, and the time at which the
-node's lease expires (see `lease`).
+It handles the requests of the node agent (Orchestra's kubelet), which `protocol` documents. `Forker` creates
+sandboxes and processes, and `ProcessSupervisor` watches the processes until they have ended. The spawner
+outlives the agent, so it also holds what must survive a restart of the agent: the pods' checkpoints,
+listening sockets, and the time at which the node's lease expires (see `lease`).
 
 `_supervisor.limit_memory` enforces a memory limit on nodes where no cgroup does. A process has a
 `parent_container` if it is a command that was executed in a container. Its `wait_status` is None until it has
@@ -63,8 +63,8 @@ class Spawner(state.Serializable):
     """The containers of one node. Everything runs in the one thread that calls `run`."""
 
     # How this object is handed over at an upgrade (see `state`). TRANSIENT attributes are left out, and
-    # STATE_FIELDS maps attributes to the keys under which they are stored. The fields of the objects in PARTS
-    # are stored among this object's own.
+    # STATE_FIELDS maps attributes to the keys under which they are stored. PARTS names the attributes that
+    # are flattened: the fields of `_supervisor` are stored as if they were the Spawner's.
     TRANSIENT = ("_agent", "_own_fds", "_poller", "_stale_mounts", "_standby", "build")
     STATE_FIELDS: ClassVar = {
         "_checkpoints": "_records", "_death_notice": "_will", "_got_sigterm": "_told_to_end",
@@ -85,10 +85,15 @@ class Spawner(state.Serializable):
         # Decides when to prepare for the next container, by forking a process and creating namespaces in
         # advance, and when to free memory instead.
         self._standby = Standby()
-        # Unmounts the spawner's copies of file systems that the node has unmounted.
+        # The spawner's mount namespace has a copy of each of the node's mounts. When the node unmounts a file
+        # system, this object unmounts the copy.
         self._stale_mounts = StaleMounts(self._poller)
         self._supervisor = ProcessSupervisor(
-            self._poller, self._agent, forker, self._standby.expect_more, self._close_sandbox_if_empty
+            self._poller,
+            self._agent,
+            forker,
+            on_start=self._standby.expect_more,
+            on_end=self._close_sandbox_if_empty,
         )
         # File descriptors that are not passed on at an upgrade.
         self._own_fds: set[int] = set()
@@ -100,19 +105,19 @@ class Spawner(state.Serializable):
         self._closing: dict[str, int | None] = {}
         # When the node's lease expires, by CLOCK_BOOTTIME.
         self._lease_ns = 0
-        # A gRPC call that tells the control plane that only the agent has died, so that the node's pods are
-        # not replaced. Its `due` is the time at which it is to be sent, or 0.
+        # If the agent dies, the spawner tells the control plane in a gRPC call that the containers still run.
+        # The control plane then does not replace the pods. `due` is the time to make that call, or 0.
         self._death_notice = DeathNotice()
         self._got_sigterm = False
-        # The file descriptors of the node ports' sockets, and of the DNS server's, by address. Without an
-        # agent, the former stay open for `node_port_sockets.HOLD_S`.
+        # By address, the file descriptors of the listening sockets of NodePort Services and of the agent's
+        # DNS server. The NodePort sockets are closed once no agent has been connected for `HOLD_S` seconds.
         self._node_port_sockets: dict[str, int] = {}
         self._dns_sockets: dict[str, list[int]] = {}
 
     @classmethod
     def empty(cls) -> Self:
         # Returns an instance into which the state is loaded after an upgrade.
-        return cls("", -1, Forker.empty(), -1.0)
+        return cls(build="", listener=-1, forker=Forker.empty(), linger_s=-1.0)
 
     @property
     def is_isolated(self) -> bool:
@@ -131,8 +136,9 @@ class Spawner(state.Serializable):
         self._own_fds = {wake_r, wake_w, self._poller.fileno()}
         self._poller.watch(wake_r, lambda: self._supervisor.reap(wake_r))
         self._agent.listen(self._listener)
-        # These finish the setup, and watch the processes that were started before an upgrade.
+        # Finishes the forker's setup, such as its cgroups. This is needed at the first start too.
         self._forker.resume()
+        # Watches the processes that were started before an upgrade.
         self._supervisor.resume()
         self._supervisor.reap(wake_r)
         while not (self._supervisor.is_stopping and not self._supervisor.processes):
@@ -147,7 +153,7 @@ class Spawner(state.Serializable):
         for sandbox in self._sandboxes.values():
             self._forker.close_sandbox(sandbox)
         self._sandboxes.clear()
-        # Cancels the call to a master if it is in progress.
+        # Cancels the call to the control plane if it is in progress.
         self._death_notice.hang_up()
         self._forker.close()
         # Reap the helper processes that were just killed. After the timeout, init inherits the rest.
@@ -242,7 +248,7 @@ class Spawner(state.Serializable):
         if reply is not None and request["id"] is not None:
             self._agent.send_reply(request["id"], reply)
             if request["op"] == "open" and reply["ok"]:
-                # The pod's first container is about to start, so prepare it now.
+                # The pod's first container is about to start, so fork a process for it in advance.
                 self._standby.expect_start()
 
     def _do_open(self, request: protocol.OpenRequest) -> protocol.Reply:
@@ -250,7 +256,7 @@ class Spawner(state.Serializable):
             sandbox = self._sandboxes[request["pod"]] = self._forker.open_sandbox(request)
             self._supervisor.limit_memory(sandbox.pod, request["limits"].get("memory", 0))
             if sandbox.rootfs is not None:
-                # The mount points of the pod's file systems in memory, which count towards its memory limit.
+                # The pod's in-memory file systems (its /dev/shm, for example) count towards its memory limit.
                 self._supervisor.memory_volumes[sandbox.pod] = [sandbox.rootfs.path, *sandbox.tmpfs]
         return {"ok": True}
 
@@ -372,8 +378,9 @@ class Spawner(state.Serializable):
 
     def _do_bequeath(self, request: protocol.DeathNoticeRequest) -> protocol.DeathNoticeReply:
         """Sets the gRPC call that informs the control plane if the agent dies."""
-        # "words" is the call as bytes of HTTP/2. "stays_s" is how long the call may stay open while no agent
-        # is back. If it breaks during that time, the control plane learns that the machine has gone down too.
+        # "words" is the call, encoded as HTTP/2. For up to "stays_s" seconds, the control plane delays its
+        # answer until an agent is back. If the connection breaks meanwhile, it knows that the machine is
+        # down. "stays" in the reply confirms that the spawner will wait for such a delayed answer.
         hold_s = request["stays_s"]
         call = request["words"].encode("latin-1")
         self._death_notice.set(request["host"], request["port"], call, hold_s, request["tls"])
@@ -397,30 +404,32 @@ class Spawner(state.Serializable):
         node = self._forker.node_rootfs
         cgroups = self._forker.cgroups
         processes = self._supervisor.processes.values()
-        # "agent" is the agent's /proc/PID. The spawner watches the file mountinfo there for unmounts.
+        # "agent" is the path /proc/PID of the agent, whose mountinfo file shows the node's unmounts.
         if node is not None and request["agent"]:
+            # `preforked` has the processes that were forked in advance, whose mounts can become stale too.
             self._stale_mounts.follow(request["agent"], node, self._forker.preforked)
-        # "users" stands for user namespaces here.
+        # Why pods cannot have user namespaces, or "". "try_users" asks the spawner to test whether they can.
         why_no_users = "this node's agent has no namespaces"
         if node is not None and request["try_users"]:
             why_no_users = why_unavailable(node.directory, node.data_directory)
         return {
             "ok": True,
             "isolated": self.is_isolated,
-            # The next three are features that older spawners lack: hiding the node's files from pods whose
-            # Kubernetes namespace enforces a Pod Security level, AppArmor profiles, and mount propagation.
+            # Older spawners lack the next three features. "confines": hiding the node's files from a pod
+            # that is subject to a Pod Security level. Then AppArmor profiles, and mount propagation.
             "confines": self.is_isolated,
             "apparmor": True,
             "propagates": True,
             "why_no_users": why_no_users,
-            # Why root file systems are read-only, or "", and whether an image may have several layers.
+            # Why containers get a read-only root file system instead of a writable overlayfs, or "".
             "read_only": node.why_no_overlay if node is not None else "",
+            # Whether an image may have several layers. `image_options` is "" if overlayfs cannot mount them.
             "stacks_layers": node is not None and bool(node.image_options),
             # The version of cgroups, why cgroups or controllers are missing, and which controllers.
             "groups": cgroups.version,
             "groups_missing": cgroups.missing,
             "groups_lacking": cgroups.missing_controllers,
-            # The spawner's root directory and mount namespace, because volumes are mounted only there.
+            # Through these the agent reaches pods' volumes, which are mounted in the spawner's namespace.
             "given": [os.open(path, os.O_PATH) for path in ("/", "/proc/self/ns/mnt") if node is not None],
             "pods": list(self._sandboxes),
             "records": self._checkpoints,
@@ -443,8 +452,8 @@ class Spawner(state.Serializable):
         try:
             reexec.reexec(request["program"], state.pack(self), self._own_fds | self._agent.descriptors())
         finally:
-            # Only reached if the upgrade has failed. `undo_preparation` has ended the guard, the process that
-            # kills the containers if the spawner dies.
+            # Only reached if the upgrade has failed. Restart the helper process that kills the containers if
+            # the spawner dies, because `undo_preparation` has ended it.
             self._supervisor.guard_containers()
 
     def _do_shutdown(self, request: protocol.Envelope) -> protocol.Reply:
