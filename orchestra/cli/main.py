@@ -122,7 +122,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Runs one command line. Returns the exit code."""
     arguments = list(sys.argv[1:] if argv is None else argv)
     _open_closed_streams()
-    # These two postpone imports that most commands do not need, to start faster.
+    # To start faster, postpone the import of rarely used standard modules, and of protobuf's pure Python
+    # implementation.
     defer_standard_modules()
     defer_python_messages()
     for stream in (sys.stdout, sys.stderr):
@@ -143,8 +144,9 @@ def _run_command_line(arguments: Sequence[str]) -> int:
         invocation = parse_command_line(arguments)
         if isinstance(invocation, int):
             return _flush(invocation)
-        # A standalone command, such as `up` or `master`, creates its own event loop.
-        return _flush(invocation.run_standalone() if invocation.is_standalone else _run_request(invocation))
+        # A "standalone" command, such as `up` or `master`, creates its own event loop.
+        code = invocation.run_standalone() if invocation.is_standalone else _run_async_command(invocation)
+        return _flush(code)
     except KeyboardInterrupt:
         return INTERRUPTED
     except BrokenPipeError:
@@ -153,28 +155,30 @@ def _run_command_line(arguments: Sequence[str]) -> int:
         return PIPE_CLOSED
 
 
-def _run_request(invocation: Invocation) -> int:
-    """Runs a command that is not standalone. Returns the exit code."""
-    # A command that only reads a few objects first tries a blocking socket, to avoid the slow import of
-    # asyncio. If that returns None, as for a list with several pages, the command runs again on asyncio.
+def _run_async_command(invocation: Invocation) -> int:
+    """Runs a command that is a coroutine, as all but the standalone ones are. Returns the exit code."""
+    # Importing asyncio is slow, so a short command such as `get pods` is first run with a simple blocking
+    # client. `run_blocking` returns None in cases that this client cannot handle, such as a paginated list.
+    # The command is then run from the start with the asyncio client.
     code = invocation.run_blocking() if invocation.is_short_read else None
     if code is not None:
         return code
     import asyncio
 
-    # Python's cycle collector was paused to speed up the start.
+    # The entry point has disabled Python's garbage collector (`gc`) to start faster.
     resume_collections()
     try:
         return asyncio.run(_run_interruptibly(invocation))
     except asyncio.CancelledError:
-        # SIGTERM or SIGHUP arrived while the terminal was in raw mode. `pods/terminal.py` has restored it.
+        # A command that puts the terminal in raw mode, such as `exec -it`, is cancelled by SIGTERM or SIGHUP.
         return TERMINATED
 
 
 async def _run_interruptibly(invocation: Invocation) -> int:
     """Runs a command until it ends or Ctrl-C is pressed. A second Ctrl-C ends the process at once.
 
-    asyncio's own handler does not wake the loop if the signal arrives just before the loop waits.
+    It replaces the SIGINT handler of `asyncio.run`, which has a race: if the signal arrives just before the
+    loop blocks in its selector, the loop sleeps on until some other event wakes it.
     """
     import asyncio
 
@@ -233,7 +237,7 @@ def _flush(code: int) -> int:
 
 
 def _discard_output() -> None:
-    """Keeps the interpreter from writing the failed output again when it exits."""
+    """Points stdout at /dev/null, so that Python's flush of the unwritten output at exit cannot fail."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
 
 
@@ -277,7 +281,7 @@ def parse_command_line(
             server=options.server, namespace=options.namespace, context=options.context
         )
         session = Session(parsed, settings, verb=name.split()[0], out=out, err=err)
-        return Invocation(command, session, bool(options.v), errors)
+        return Invocation(command, session, verbose=bool(options.v), errors=errors)
     except BrokenPipeError:
         raise
     except Exception as error:  # noqa: BLE001 - the last place to turn a bug into an error message
@@ -289,6 +293,7 @@ def _configure_logging(verbosity: int) -> None:
     if verbosity > 1:
         from orchestra.base.log import configure
 
+        # -v=2 shows the log's info messages, and -v=3 also its debug messages.
         configure(verbosity - 1)
 
 
@@ -304,7 +309,7 @@ def _unknown_command_message(word: str, known: Iterable[str], command: str) -> s
         return f'unknown command "{word}" for "{command}": write a manifest of the {kind.kind}, and use -f'
     import difflib
 
-    suggestions = difflib.get_close_matches(word, known, 1, 0.6)
+    suggestions = difflib.get_close_matches(word, known, n=1, cutoff=0.6)
     hint = f', did you mean "{suggestions[0]}"?' if suggestions else f" (see {command} --help)"
     return f'unknown command "{word}" for "{command}"{hint}'
 
@@ -375,9 +380,10 @@ if __name__ == "__main__":
     from orchestra.base.startup.fast_imports import use_fast_imports
     from orchestra.base.startup.garbage_collection import skip_last_collections
 
-    # These calls save time. They suspend Python's cycle collector during the start, load modules directly
-    # from their .pyc files, and skip the garbage collection that Python does when it exits.
+    # Each call saves time. This one disables Python's garbage collector (`gc`) during the start.
     pause_collections()
+    # Loads modules directly from their .pyc files.
     use_fast_imports()
+    # Skips the garbage collection that Python does when it exits.
     skip_last_collections()
     sys.exit(main())

@@ -1,10 +1,12 @@
 """Decides whether and when a master splits into several processes, and runs the control plane accordingly.
 
-`run.py` starts `run_control_plane`. The control plane is the scheduler, the controllers, and the server side
-of the gRPC streams from the nodes' agents (kubelets). A master that stays one process runs it itself. A
-master that splits moves it and the API into child processes. With `--processes=auto`, the number of processes
-follows from the machine's resources, and the split waits until the cluster has `split_nodes` nodes. See
-docs/processes.md.
+A master is Orchestra's server: it has the key-value store, the API, and the "control plane". Here that means
+the scheduler, the controllers, and the code that talks to the node agents (Orchestra's kubelets). A master
+that stays one process runs all of these itself. A master that splits keeps the store, and starts child
+processes for the control plane and the API. With `--processes=auto`, the number of processes follows from the
+machine's resources, and the split waits until the cluster has `split_nodes` nodes.
+
+`run.py` starts `run_control_plane`. See docs/processes.md.
 
 `MasterParts` holds the components of the master's process, and its `backend` has the key-value store and the
 leader election. The `LeaderRunner` takes part in that election, and runs the control plane while it has won.
@@ -35,7 +37,7 @@ _CORES_MIN: Final = 4
 # One process each for the store, the control plane and the API.
 _PROCESSES_MIN: Final = 3
 _PROCESSES_MAX: Final = 6
-# The memory to allow for each process, which may cache all pods of a cluster of the largest size.
+# The memory to allow for each process, which may cache all pods of a very large cluster.
 _BYTES_PER_PROCESS: Final = 1 << 30
 _CGROUPS: Final = Path("/sys/fs/cgroup")
 
@@ -88,8 +90,8 @@ def _read_words(*files: Path) -> list[str]:
 async def load_runner(parts: MasterParts) -> "LeaderRunner":
     """Returns the runner of this process's control plane. The first call loads its code, in a thread."""
     if parts.runner is None:
-        # While the code loads, elections should prefer masters that are ready to lead. The runner clears this
-        # "cold" flag once its caches are filled.
+        # A "cold" master is one that could not start leading at once, so elections prefer other masters. The
+        # runner clears the flag once its informers have synced.
         parts.backend.set_cold(True)
         assembly = await import_in_thread("orchestra.master.leader.assembly")
         parts.runner = assembly.leader_runner(parts)
@@ -98,14 +100,14 @@ async def load_runner(parts: MasterParts) -> "LeaderRunner":
 
 async def run_control_plane(parts: MasterParts) -> None:
     """Runs the control plane: in this process, or in a child process once the master splits."""
-    # The master's current settings. They are "live" because a reload can replace them.
+    # `live` holds the master's settings, which a reload of the configuration can replace.
     settings = parts.live.value
     store = parts.backend.store
-    # `processes` is 0 for "auto". Splitting is only for the embedded store, so the command line refuses a
-    # number above 1 with etcd. There the operator starts more masters instead.
+    # `processes` is 0 for "auto". A master that uses an external etcd instead of its built-in store never
+    # splits, and its command line refuses a number above 1.
     count = settings.processes or (1 if settings.etcd else process_count_for(machine_resources()))
-    # The engine implements the gRPC server. Only Orchestra's own, Http2Server, can pass connections to child
-    # processes. The library grpcio cannot.
+    # The gRPC server has two implementations ("engines"): Orchestra's own Http2Server, and the library
+    # grpcio. Only the first can pass connections to child processes.
     if count > 1 and not isinstance(parts.server.rpc.engine, Http2Server):
         log.warning("this master stays one process with the engine grpcio: unset ORCHESTRA_RPC_ENGINE")
         count = 1
@@ -114,7 +116,7 @@ async def run_control_plane(parts: MasterParts) -> None:
         await runner.run()
         return
     # Until the cluster is large enough, this process runs the control plane itself. It does so in a separate
-    # supervisor (a group of tasks that restart after a crash), which `Parent` stops when a child takes over.
+    # supervisor (a group of tasks that restart after a crash), so that it can be stopped at the split.
     async with Supervisor("own-plane") as own:
         node_count, _ = await _count_nodes(store)
         is_small = node_count < settings.split_nodes
@@ -122,12 +124,12 @@ async def run_control_plane(parts: MasterParts) -> None:
             own.start("control-plane", (await load_runner(parts)).run)
             await _wait_for_node_count(store, settings.split_nodes)
         parent = await import_in_thread("orchestra.master.processes.parent")
-        # `Parent` runs the children: one for the control plane, and `count` - 2 API servers.
-        await parent.Parent(parts, count, own.stop if is_small else None).run()
+        # `Parent` runs the child processes: one for the control plane, and `count` - 2 API servers.
+        await parent.Parent(parts, count, stop_local_control_plane=own.stop if is_small else None).run()
 
 
 async def _count_nodes(store: Store) -> tuple[int, int]:
-    """Returns the number of nodes, and the revision of that count. This local read needs no majority."""
+    """Returns the number of nodes and the store's revision, by a local read that needs no Raft quorum."""
     prefix = NODE.prefix.encode()
     found = await store.range(Range(prefix, prefix_end(prefix), count_only=True, serializable=True))
     return found.count, found.revision

@@ -4,9 +4,10 @@ Load balancers and monitoring systems request the first three paths, which are c
 `health.py` adds all four to the REST API.
 
 Most of kube-apiserver's checks report that a step of its start-up has finished, and never fail afterwards.
-Each of them is mapped here to an equivalent "start-up step": a read from the store by this master (control
-plane server). These reads are made while a request to this module is answered, not when the process starts.
-A read that has succeeded is not repeated.
+A master (Orchestra's control plane server) starts differently, but reports the same check names. Each such
+check passes once the master has read the related objects from the store, such as the APIServices for the
+aggregator's checks. These reads are the "start-up steps". They are made while a request to this module is
+answered, not when the process starts. A read that has succeeded is not repeated.
 """
 
 import asyncio
@@ -31,7 +32,7 @@ PROBES: Final = ("healthz", "livez", "readyz")
 #   majority: this master is in contact with a majority of the masters.
 #   serving: the master is not shutting down.
 # The others are start-up steps, which pass permanently once they have succeeded:
-#   leader: a leader (the master that runs the controllers) has created the system namespaces.
+#   leader: the system namespaces exist, which shows that some master has led and run the controllers.
 #   admission, definitions, api services: the master has read the admission configurations, the
 #   CustomResourceDefinitions and the APIServices, respectively.
 _Dependency = Literal["loop", "majority", "serving", "leader", "admission", "definitions", "api services"]
@@ -39,7 +40,7 @@ _Dependency = Literal["loop", "majority", "serving", "leader", "admission", "def
 # The checks of all three probes, in kube-apiserver's order.
 _CHECKS: Final[Mapping[str, _Dependency]] = {
     "ping": "loop",
-    # The event loop writes the log itself, so it could not answer if the log were stuck.
+    # Logging is synchronous, so a blocked log would block the event loop, and no probe would be answered.
     "log": "loop",
     "etcd": "majority",
     "poststarthook/start-apiserver-admission-initializer": "admission",
@@ -68,7 +69,7 @@ _READYZ_CHECKS: Final[Mapping[str, _Dependency]] = {
 }
 # A probe waits this long for the steps of the start-up.
 _START_UP_TIMEOUT_SECONDS: Final = 2.0
-# The most unknown names from the parameter `exclude` that a response repeats.
+# A response warns of at most this many unknown check names in the query parameter `exclude`.
 _EXCLUDED_SHOWN_MAX: Final = 32
 _TEXT_HEADERS: Final = (("content-type", "text/plain; charset=utf-8"), ("x-content-type-options", "nosniff"))
 
@@ -94,8 +95,9 @@ class Probes:
             "leader": self._read_permanent_namespaces,
             # Reads the configurations of admission webhooks and admission policies.
             "admission": objects.review_dispatcher.configurations.refresh,
-            # Reads the CustomResourceDefinitions.
+            # Waits until the master's cache of CustomResourceDefinitions is up to date.
             "definitions": routes.defined.catch_up,
+            # Lists the APIServices.
             "api services": routes.aggregator.services,
         }
         self._pending_reason = ""
@@ -107,7 +109,7 @@ class Probes:
         probe, _, check_name = call.target.path.strip("/").partition("/")
         if check_name and check_name not in _checks_of(probe):
             raise no_such_path()
-        # A plain /livez must not wait for the store, and does not depend on the start-up steps anyway.
+        # /livez as a whole never fails (see below), so without `verbose` it need not wait for the store.
         if probe != "livez" or check_name or "verbose" in call.query:
             await self._finish_start_up()
         results = self._results(probe)
@@ -187,7 +189,7 @@ class Probes:
     async def _read_permanent_namespaces(self) -> None:
         """Reads the system namespaces, which exist once a leader has run the controllers."""
         for name in PERMANENT_NAMESPACES:
-            await self._objects.get(NAMESPACE, "", name)
+            await self._objects.get(NAMESPACE, namespace="", name=name)
 
 
 def _checks_of(probe: str) -> Mapping[str, _Dependency]:

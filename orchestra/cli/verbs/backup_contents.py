@@ -3,7 +3,7 @@
 `orchestra snapshot` uses this module, and so does `orchestra fleet up --restore`, which sets up a cluster's
 machines from a backup. A backup file begins with a snapshot of the cluster's key-value store. The "annex" is
 a ZIP archive that follows the snapshot. It holds the data of persistent volumes, and the "pieces" (blobs and
-manifests) of the images that users have pushed to the registry on the masters (the control plane servers).
+manifests) of the images in Orchestra's built-in registry, which runs on the masters (control plane servers).
 
 A `Session` holds the flags (`options`), the API client and the output of one run of a command.
 """
@@ -34,7 +34,8 @@ async def save_images_and_volumes(session: Session, annex: AnnexWriter) -> None:
                 # that item cannot be read, or is "".
                 await in_thread(annex.write, part.item, part.data, part.problem)
     except NotSupported:
-        # Older masters cannot send either. Missing images are no error: `print_contents` reports them.
+        # Masters of older releases lack this call. Fail only for volumes, which the user has explicitly asked
+        # for. Images are included by default, so the backup goes on without them.
         if volumes:
             raise OrchestraError("these masters are too old to save volumes: upgrade them") from None
 
@@ -56,7 +57,7 @@ def _pluralize(count: int, noun: str) -> str:
 
 
 def print_contents(session: Session, file: Path) -> Contents:
-    """Prints how many custom objects, images and volumes a backup holds, and returns these numbers.
+    """Prints how many custom resources, images and volumes a backup holds, and returns these numbers.
 
     It warns of each item that could not be saved. With -o or --no-headers it prints only those warnings.
     """
@@ -71,6 +72,7 @@ def print_contents(session: Session, file: Path) -> Contents:
         objects = _pluralize(sum(object_counts.values()), "object")
         session.print_line(f"It holds {kinds} with {objects}")
     # `count.known` is how many items the cluster had, and `count.held` how many of them are in the backup.
+    # The advice says how to get such items into a backup. --backup-* are flags for scheduled backups.
     for noun, count, advice in (
         ("pushed images", contents.images, "`snapshot save` and --backup-images take them"),
         ("volumes", contents.volumes, "--volumes and --backup-volumes take them from a running cluster"),

@@ -30,9 +30,8 @@ def apply_overrides(session: Session, obj: ObjectT) -> ObjectT:
     from orchestra.store.objects.verbs.patching import patched
 
     try:
-        changed: ObjectT = patched(
-            kind_of(obj), obj, patch_type, parse_patch(text.encode(errors="surrogateescape"), patch_type)
-        )
+        patch = parse_patch(text.encode(errors="surrogateescape"), patch_type)
+        changed: ObjectT = patched(kind_of(obj), obj, patch_type, patch)
         return changed
     except (ApiError, UsageError) as error:
         raise UsageError(f"--overrides: {error}") from None

@@ -3,9 +3,9 @@
 `build.py` calls this for `orchestra push`. Each platform is built separately, because Docker's classic image
 store cannot hold a multi-platform image.
 
-The result is an `ImageTree`: an OCI manifest with its blobs, or an index of such manifests. A `NodeTarget`
-states what a node offers, or what an image needs of a node; here that is only the platform. The
-`BuildWorkspace` provides paths for temporary files (`new_path`), and prints messages to the user (`report`).
+The result is an `ImageTree`: an OCI manifest with its blobs, or an index of such manifests.
+`NodeTarget(platform)` stands for any node with that operating system and architecture. The `BuildWorkspace`
+provides paths for temporary files (`new_path`), and prints messages to the user (`report`).
 """
 
 import asyncio
@@ -30,6 +30,7 @@ from orchestra.images.workspace import BuildWorkspace
 # For each builder, in the order of preference: a subcommand that succeeds only if the builder works.
 _PROBES: Final = {"docker": "version", "podman": "info", "buildah": "info"}
 _PROBE_S: Final = 30
+# The time between SIGTERM and SIGKILL when a build is cancelled.
 _STOP_S: Final = 5
 _LINE_BYTES_MAX: Final = 1 << 16
 
@@ -66,7 +67,8 @@ async def find_builder(dockerfile: Path, wanted: str = "") -> Builder:
                     # The package podman-docker installs podman under the name docker.
                     return Builder("podman", path)
                 else:
-                    return Builder(name, path, not await _run([path, "buildx", "version"], lines.append))
+                    exit_code = await _run([path, "buildx", "version"], lines.append)
+                    return Builder(name, path, has_buildx=exit_code == 0)
         except TimeoutError:
             problems.append(f"{name} is installed, but does not answer in {_PROBE_S} s")
         except OSError as error:
@@ -90,8 +92,8 @@ class DockerfileBuild:
         self._folder = self._dockerfile.parent
         self._ignore = self._ignore_file()
         self._options = self._file_options()
-        # When `orchestra push` packs a folder without a Dockerfile, it leaves out .env files. Users may rely
-        # on that, so warn them that this build does not.
+        # For a folder that has no Dockerfile, `orchestra push` makes the image itself and leaves out .env
+        # files. Users may rely on that, so warn them that a Dockerfile build can include those files.
         env_files = sorted(
             name
             for name in os.listdir(self._folder)
@@ -136,8 +138,8 @@ class DockerfileBuild:
                     f"docker without buildx would pass over {ignore.file}: "
                     "save it as .dockerignore in UTF-8, or install buildx"
                 )
-        # Copy only when necessary: Docker that is installed as a Snap package cannot read our temporary
-        # files. `is_plain` means UTF-8, with LF line ends and no byte order mark.
+        # Copy only when necessary, because a Docker installed from Ubuntu's Snap store is sandboxed and
+        # cannot read our temporary files. `is_plain` means UTF-8, with LF line ends and no byte order mark.
         if ignore_needs_copy or not is_plain(file):
             file = write_lines(self._workspace.new_path() / file.name, lines_of(file))
         if not ignore or (is_docker and file == self._dockerfile):
@@ -151,13 +153,13 @@ class DockerfileBuild:
 
     async def image_for(self, platform: Platform) -> ImageTree:
         """Builds the image for one platform, and shows what the builder prints. Raises: OrchestraError."""
-        # After `FROM scratch`, podman 4 and its buildah may take another platform's image from their cache.
+        # After `FROM scratch`, podman 4 and buildah may take another platform's image from their cache.
         # So an image with the wrong architecture is built once more, without the cache.
         for extra_options in ((), ("--no-cache",)):
             image = await self._build(platform, extra_options)
             # `member` reads a key of a JSON object, and checks the type of its value.
             if (architecture := member(await image.config(), "architecture", str)) == platform.architecture:
-                # The image brings its own libraries, so it needs nothing of a node but the platform.
+                # This records the platform in the image's OCI descriptor.
                 return image.with_target(NodeTarget(platform))
         raise BuildError(
             f"{self._builder.name} has built {self._dockerfile} for {architecture!r:.50}, not {platform}"
@@ -167,7 +169,7 @@ class DockerfileBuild:
         builder = self._builder
         report = self._workspace.report
         archive = self._workspace.new_path()
-        # The builder keeps one image for each folder and platform, whose layers serve the next build.
+        # The tag depends only on the folder and the platform, so each build replaces the previous image.
         key = digest_of(os.fsencode(self._folder)).partition(":")[2][:12]
         tag = f"localhost/orchestra-push:{key}-{str(platform).replace('/', '-')}"
         build, save = commands_of(builder, tag, archive)
@@ -202,10 +204,10 @@ def commands_of(builder: Builder, tag: str, archive: Path) -> tuple[list[str], l
     """
     path = builder.path
     if builder.name == "docker":
-        # Without --load, a builder that runs in a container does not export the result to Docker.
+        # Without --load, buildx's docker-container driver does not put the image in Docker's image store.
         build = ["buildx", "build", "--load", "--progress=plain"] if builder.has_buildx else ["build"]
         return [path, *build, f"--tag={tag}"], [path, "save", tag]
-    # The OCI format would drop SHELL, and so run later steps with another shell.
+    # With --format=oci, the Dockerfile instruction SHELL is ignored, and RUN would use the default shell.
     build = [path, "build", "--layers", "--format=docker", f"--tag={tag}"]
     if builder.name == "podman":
         return build, [path, "save", "--format=oci-archive", f"--output={archive}", tag]

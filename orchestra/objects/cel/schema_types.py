@@ -1,17 +1,17 @@
 """Derives the CEL type of an OpenAPI schema, and presents JSON values to expressions as values of that type.
 
-Validation rules of custom resources get the type of `self` from `type_of_schema`, and the type check of
-admission policies gets that of `object`. Both types and values are lazy. The type of a property is derived
-only when an expression uses it. A JSON object or list is never copied: it is wrapped in a view, which
-converts each element when it is accessed (`SchemaType.read`).
+`type_of_schema` gives the type of `self` in the validation rules of custom resources, and of `object` in
+admission policies. Both types and values are lazy. The type of a property is derived only when an expression
+uses it. A JSON object or list is never copied: it is wrapped in a view, which converts each element when it
+is accessed (`SchemaType.read`).
 
 A type's `kind` is a name such as "int", "list" or "object", and has nothing to do with API kinds. "dyn" is
 CEL's dynamic type, which here stands for an int-or-string. A type's `params` are its type arguments: the item
 type of a list, or the key and value types of a map. `kind_of` returns the name of a value's CEL type, which
-is "map" for the view of any JSON object. ABSENT stands for a missing key, because None is CEL's null.
+is "map" for the view of any JSON object. The sentinel ABSENT marks a missing key, because None is CEL's null.
 
 A view's methods `equals` and `plus` implement CEL's `==` and `+`. Their argument `run` is the current
-evaluation, whose budget of CPU time is charged with `charge_work`.
+evaluation. `run.charge_work(n)` counts n visited values against a limit, and aborts the evaluation beyond it.
 
 Source: https://kubernetes.io/docs/reference/using-api/cel/#type-system-integration
 """
@@ -64,7 +64,7 @@ _FORMATS: Final[dict[str, tuple[str, Callable[[str], Any]]]] = {
     "date": ("timestamp", string_formats.date),
     "date-time": ("timestamp", string_formats.date_time),
 }
-# For each of those formats: the minimum and maximum size of a value in JSON, in bytes.
+# For the formats of durations and timestamps: the minimum and maximum size of a value in JSON, in bytes.
 _FORMAT_SIZES: Final = {"duration": (3, 32), "date": (12, 12), "date-time": (21, 32)}
 # For each kind of type: the Python types of the JSON values that need no conversion.
 _PYTHON_TYPES: Final[dict[str, tuple[type, ...]]] = {
@@ -117,6 +117,7 @@ def type_of_schema(
         return SchemaType(_FORMATS[schema["format"]][0], schema)
     if json_type in _PRIMITIVES:
         return SchemaType(_PRIMITIVES[json_type], schema)
+    # In the name of a nested type, `@idx` stands for any item of a list, and `@elem` for any value of a map.
     if json_type == "array" and isinstance(schema.get("items"), Mapping):
         item = type_of_schema(schema["items"], name=f"{name}.@idx", resolve=resolve)
         return item and SchemaType("list", schema, params=(item,))
@@ -162,12 +163,13 @@ class SchemaType(CelType):
 
     @property
     def max_size(self) -> int:
-        """The most bytes, items or entries of a value, as Kubernetes estimates it."""
+        """The most bytes, items or entries of a value, as Kubernetes estimates it. 0 for other types."""
         schema = self.schema
         # A request's size without the two brackets or quotes around the value.
         room = REQUEST_BYTES_MAX - 2
         if self.kind in ("list", "map"):
-            # The overhead is the punctuation of an element, and for a map also a short key.
+            # The overhead is the bytes that Kubernetes adds to each element's size. In a list that is the
+            # comma. In a map it also covers the key, its quotes and the colon.
             bound, overhead = ("maxItems", 1) if self.kind == "list" else ("maxProperties", 6)
             if schema.get(bound) is not None:
                 return max(int(schema[bound]), 0)
@@ -197,7 +199,7 @@ class SchemaType(CelType):
             )
         if python_type is list and kind == "list":
             return _JsonList(value, self)
-        # A larger integer would overflow a float.
+        # An integer of 1024 bits or more may overflow a float.
         if python_type is int and kind == "double" and value.bit_length() < 1024:
             return float(value)
         if python_type is float and kind in ("int", "dyn") and value.is_integer():
@@ -244,6 +246,7 @@ class _ObjectType(SchemaType):
     def field(self, name: str) -> CelType | None:
         """The type of a property, by its escaped name in expressions."""
         key = _unescape(name)
+        # A keyword such as `namespace` is accepted both unescaped and as `__namespace__`.
         return self.property_type(key) if name in _RESERVED or escape(key) == name else None
 
     @property
@@ -282,7 +285,7 @@ class _JsonMap(MapView):
 class _JsonObject(MapView):
     """A view of a JSON object with declared properties.
 
-    `get` returns the default for a property whose value is null, or for which the schema declares no type.
+    `get` treats a property as missing if its value is null, or if its schema declares no type.
     """
 
     __slots__ = ("_type", "json")
@@ -329,7 +332,8 @@ class _JsonObject(MapView):
 class _JsonList(ListView):
     """A view of a JSON list.
 
-    If its `x-kubernetes-list-type` is `set` or `map`, `==` ignores the order and `+` merges.
+    If its `x-kubernetes-list-type` is `set` or `map`, it is "keyed": `==` ignores the order, and in `a + b`
+    an item of `b` replaces the item of `a` that has the same key.
     """
 
     __slots__ = ("_items", "_read", "_type")

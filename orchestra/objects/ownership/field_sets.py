@@ -2,7 +2,8 @@
 
 A set is a tree of dicts. Each key is one *step* of a path: `f:NAME` for a field, `k:{"name":"a"}` for an item
 of a list with keys, `v:"a"` for an item of a list that is a set, and `i:3` for an item by its index. The dict
-under a step is a *branch*. A path is in the set if its branch is empty or has the key ".".
+under a step is a *branch*. A path is in the set if its branch is empty (a leaf) or has the key ".". So
+`{"f:a": {"f:b": {}}}` has only the path `.a.b`, and `{"f:a": {".": {}, "f:b": {}}}` has `.a` and `.a.b`.
 
 Sets share their branches with each other, so never modify a set in place.
 """
@@ -17,10 +18,11 @@ FieldSet: TypeAlias = dict[str, "FieldSet"]
 
 # The key which marks that a path is in the set itself, in addition to paths below it.
 SELF: Final = "."
-# A wildcard step that matches any step. It works only in the argument `pattern` of the function `inside`.
+# A wildcard step that matches any step. Only the function `inside` interprets it, in its second argument.
 ANY: Final = "*"
 DEPTH_MAX: Final = 100
 
+# The explicit form of a leaf. Recursive operations use it, because to them `{}` is the empty set.
 _ONLY_SELF: Final[FieldSet] = {SELF: {}}
 
 # Encodes a value as canonical JSON: sorted keys, and no spaces. `large_json` works like `json`, but lets
@@ -40,7 +42,7 @@ def from_paths(*paths: str) -> FieldSet:
 
 
 def with_self(below: FieldSet) -> FieldSet:
-    """Returns the branch for a path that is in the set itself, and has the paths `below` under it."""
+    """Returns a branch that has the paths of `below`, and also the path that leads to the branch itself."""
     return {SELF: {}, **below} if below else {}
 
 
@@ -112,7 +114,7 @@ def inside(fields: FieldSet, pattern: FieldSet) -> FieldSet:
 
 
 def _add_branch(result: FieldSet, step: str, branch: FieldSet) -> None:
-    """Stores the result of a recursive operation under `step`. Here an empty `branch` means no paths."""
+    """Stores the set `branch` under `step`, unless it is empty: a stored `{}` would be read as a leaf."""
     if branch:
         result[step] = {} if branch == _ONLY_SELF else branch
 
@@ -126,6 +128,7 @@ def paths(fields: FieldSet, prefix: str = "") -> Iterator[str]:
 
 
 def _sort_key(step: str) -> tuple[str, list[tuple[int, str]]]:
+    """Orders steps by their letter, and then by their name or values. Integers are compared as numbers."""
     value = step[2:] if step[0] == "f" else json.loads(step[2:])
     parts = value.values() if isinstance(value, dict) else (value,)
     return step[0], [(part, "") if isinstance(part, int) else (0, str(part)) for part in parts]
@@ -160,8 +163,8 @@ def parse_field_set(text: bytes) -> FieldSet:
     return result
 
 
-def _validate(data: Any, depth: int) -> FieldSet:
-    if not isinstance(data, dict) or not depth:
+def _validate(data: Any, levels_left: int) -> FieldSet:
+    if not isinstance(data, dict) or not levels_left:
         raise ValueError("a set of fields is a tree of objects")
     result: FieldSet = {}
     for step, below in data.items():
@@ -171,7 +174,7 @@ def _validate(data: Any, depth: int) -> FieldSet:
             raise ValueError("a step begins with a letter and a colon")
         elif step[0] in "fkvi":
             # Steps with other letters are skipped: they are reserved for later versions of the format.
-            branch = _validate(below, depth - 1)
+            branch = _validate(below, levels_left - 1)
             result[_normalize_step(step)] = {} if branch == _ONLY_SELF else branch
     return result
 

@@ -1,8 +1,10 @@
 """Per-caller limits on the request rate and on open streams, so that one caller cannot starve the others.
 
-`access/filters/gate.py` counts every call here. Calls are counted against budgets. Each user has a budget
-under its name, and the ServiceAccounts of a namespace also share one. A master may run as several processes,
-which exchange their counts as `Charges`.
+`access/filters/gate.py` counts every API call here, against one or two "budgets". A budget is a named token
+bucket and a count of open streams. Each user has one, and the ServiceAccounts of a namespace also share one.
+
+A master (control plane server) may serve its API from several processes. They send each other their counts as
+`Charges`, so that the limits apply to the master as a whole.
 """
 
 import math
@@ -15,13 +17,13 @@ from orchestra.security.auth.model import SERVICE_ACCOUNT_PREFIX, User
 
 # A burst may have as many requests as the rate allows in this time.
 BURST_SECONDS: Final = 2
-# A node's agent (like the kubelet) may always make this many requests per second and open this many streams,
-# even if the configured limits are lower. It makes a call for each log stream, exec and token of its pods.
+# A node agent (Orchestra's kubelet) may always make this many requests per second and open this many streams,
+# even if the configured limits are lower. It needs more than other callers, because it acts for all its pods.
 _NODE_LIMIT_MIN: Final = 4096
 # The shared budget of a namespace's ServiceAccounts is this many times the limit of one caller. Without it,
 # a user with the role `edit` could avoid the limits by creating more ServiceAccounts.
 _NAMESPACE_FACTOR: Final = 4
-# The entries of budgets whose token bucket is full are removed only when there are more entries than this.
+# A budget whose token bucket is full needs no entry. Such entries are swept only above this many entries.
 _SWEEP_SIZE_MIN: Final = 1024
 
 
@@ -31,7 +33,8 @@ class CallerLimits(NamedTuple):
     requests_per_second: int = 200
     # Concurrent watches, log streams and exec sessions.
     streams: int = 512
-    # Objects of one kind in one namespace, and replicas of one workload. Admission enforces this limit.
+    # The most objects of one kind in one namespace, and also the most replicas of one workload. An admission
+    # plugin enforces this, not this module.
     objects: int = 5000
 
 
@@ -39,7 +42,7 @@ class Charges:
     """The usage that one process of a master reports to the other processes, by the name of the budget."""
 
     def __init__(self) -> None:
-        # The cost of the requests. Each request costs 1 / rate seconds.
+        # The time in which the token bucket regains what the requests took: 1 / rate seconds per request.
         self.seconds: dict[str, float] = {}
         # The number of streams opened, minus the number closed.
         self.streams: dict[str, int] = {}
@@ -144,7 +147,7 @@ def _budget_names(user: User) -> list[str]:
 
     Streams are counted even while there is no limit, because a reload of the configuration may set one.
     """
-    return [name for name, _ in _budgets(user, 1)]
+    return [name for name, _ in _budgets(user, limit=1)]
 
 
 def _budgets(user: User, limit: int) -> tuple[tuple[str, int], ...]:

@@ -1,8 +1,9 @@
 """Creates and runs the informers that all parts of a process share, like client-go's SharedInformerFactory.
 
 The set of kinds is not fixed: CustomResourceDefinitions add kinds to the kind registry (`ObjectStore.kinds`)
-and remove them again. The factory follows that registry, and stops the informer of a kind that is removed. A
-"stored" kind covers all API versions of the same objects: Events of `v1` and `events.k8s.io/v1` are one kind.
+and remove them again. The factory follows that registry, and stops the informer of a kind that is removed.
+The same objects may be served in several API versions, as Events are in `v1` and `events.k8s.io/v1`. They are
+stored as one kind, the "stored kind", and have one informer.
 
 A `Supervisor` runs named tasks and restarts those that crash. An `ActorStatus` is the state of one such task.
 """
@@ -21,9 +22,9 @@ from orchestra.store.objects import ObjectStore
 class Informers:
     """The shared informers of the process: one for each kind in use.
 
-    To save memory, they cache only the "outlines" of some kinds: the metadata of custom objects, and
-    CustomResourceDefinitions without their schemas. `on_unreadable` is called for each stored object that
-    cannot be decoded.
+    To save memory, some objects are trimmed before they are cached (`outline_of`): custom resources keep only
+    their metadata, and CustomResourceDefinitions lose their schemas. `on_unreadable` is called for each
+    stored object that cannot be decoded.
     """
 
     def __init__(self, objects: ObjectStore, on_unreadable: UnreadableHandler = log_unreadable) -> None:
@@ -53,9 +54,9 @@ class Informers:
     def subscribe_all(
         self, is_wanted: Callable[[Kind], bool], handler: Handler, parts: int = ALL_PARTS
     ) -> Mapping[Kind, Informer]:
-        """Subscribes a handler to the informer of every stored kind, present or future, that `is_wanted`.
+        """Subscribes a handler to every stored kind, present or future, for which `is_wanted` returns True.
 
-        Returns those informers, in a mapping that changes as kinds are added and removed.
+        Returns the informers of those kinds, in a mapping that changes as kinds are added and removed.
         `parts` is a bit mask of the parts of an object (metadata, spec, status) whose changes matter.
         """
         caches: dict[Kind, Informer] = {}
@@ -105,14 +106,14 @@ class Informers:
         # The random generator adds jitter to the delays before restarts.
         async with Supervisor("informers", rng=self._objects.rng) as supervisor:
             self._supervisor = supervisor
-            unfollow = self._objects.kinds.follow(self._kind_changed)
+            unsubscribe = self._objects.kinds.follow(self._kind_changed)
             try:
                 for informer in list(self._informers.values()):
                     self._start(informer)
-                # The supervisor restarts crashed informers, so this waits until it is cancelled.
+                # This only waits to be cancelled: a crash that leads to a restart is not a "failure".
                 await supervisor.wait_for_failure()
             finally:
-                unfollow()
+                unsubscribe()
                 self._supervisor = None
 
     def __iter__(self) -> Iterator[Informer]:

@@ -1,7 +1,8 @@
 """Encodes and parses the HTTP/2 header blocks of a gRPC call: request headers, response headers and trailers.
 
-Orchestra's gRPC client and server use it. A "block" is an HPACK-encoded list of fields. Our encoder has no
-state, so encoded blocks can be cached and concatenated. A received `HeaderBlock` caches its parsed form.
+Orchestra's gRPC client and server use it. A "block" is an HPACK-encoded list of fields. `encode` never uses
+HPACK's dynamic table, so encoded blocks can be cached and concatenated. A received `HeaderBlock` caches its
+parsed form.
 
 A Field is a (name, value) pair of bytes. `to_fields` and `from_fields` convert between fields and gRPC's
 custom metadata. A StreamFailure closes only its stream, with RST_STREAM.
@@ -66,7 +67,7 @@ class RequestHeaders:
         # The compression of the request messages.
         self.encoding = b"identity"
         self.accepts_gzip = False
-        # None for a gRPC call. For any other request, the response of a server that serves only gRPC.
+        # None for a gRPC call. For any other request, the HTTP error to send if no other handler serves it.
         self.rejection: HttpRejection | None = _UNSUPPORTED_MEDIA_TYPE
         for name, value in self._fields:
             if name == b"content-type":
@@ -117,7 +118,7 @@ class RequestHeaders:
 
     @property
     def is_compressible(self) -> bool:
-        """Whether the caller has named a supported compression, so that its messages may be compressed."""
+        """Whether the request messages may be compressed: `grpc-encoding` is gzip or deflate."""
         return self.encoding in _ENCODINGS
 
 
@@ -125,8 +126,8 @@ def parse_request_headers(block: HeaderBlock) -> RequestHeaders:
     """Parses a block as request headers, or returns its cached result. Raises: StreamFailure."""
     headers = block.parsed
     if type(headers) is not RequestHeaders:
-        # `check_request` validates the fields by the rules of HTTP/2, and splits off the pseudo-headers.
-        # `block.request` caches its result, if the block has been validated before.
+        # `check_request` validates the fields by the rules of HTTP/2, and splits off the pseudo-headers. If
+        # the connection has already called it for this block, it has stored the result in `block.request`.
         headers = block.parsed = RequestHeaders(block.request or check_request(block.fields))
     return headers
 
@@ -229,7 +230,7 @@ class Trailers:
             self.code = Code(int(number)) if number else Code.UNKNOWN
         except ValueError:
             self.code = Code.UNKNOWN
-        # Whether the server has sent `grpc-status`. Without it, the caller may fall back on the HTTP status.
+        # Whether the server has sent `grpc-status`.
         self.has_status = bool(number)
         if not number:
             self.details = "the server ended the call without a status"

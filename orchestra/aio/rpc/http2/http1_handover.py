@@ -1,8 +1,8 @@
 """Hands an HTTP/1 connection on a gRPC server's port over to aiohttp.
 
 The server creates an `Http1Handover` for a connection that starts with an HTTP/1 request, or whose TLS
-handshake has not selected HTTP/2. Importing aiohttp is slow, so that waits for the first HTTP/1 data. The
-server keeps tracking the connection through this object, for its connection limit and for its shutdown.
+handshake has not selected HTTP/2. Importing aiohttp is slow, so it is imported only when HTTP/1 data arrives.
+The server keeps tracking the connection through this object, for its connection limit and for its shutdown.
 """
 
 import asyncio
@@ -22,8 +22,8 @@ log = get_logger("rpc")
 class Http1Handover(asyncio.Protocol):
     """Forwards a transport's callbacks to the protocol object that it creates when the first data arrives.
 
-    It buffers that data, and pauses reading, until the protocol object exists. A connection on which no
-    caller has been identified within UNARY_SECONDS_MAX, the time limit of a unary gRPC call, is closed.
+    It buffers that data, and pauses reading, until the protocol object exists. The connection is closed if
+    none of its requests has been authenticated within UNARY_SECONDS_MAX, the time limit of a unary gRPC call.
     """
 
     def __init__(self, server: ServerState) -> None:
@@ -64,7 +64,7 @@ class Http1Handover(asyncio.Protocol):
         inner.data_received(early)
 
     def _close_if_unauthenticated(self) -> None:
-        # Authentication stores the caller in `origin.state`.
+        # `origin.state` is None until a request on this connection has been authenticated.
         if self.origin.state is None:
             self._transport.abort()
 
@@ -105,7 +105,10 @@ class Http1Handover(asyncio.Protocol):
             self._inner.connection_lost(error)
 
     def go_away(self) -> None:
-        """Called on shutdown to send GOAWAY. HTTP/1 has none, so this reports the connection as drained."""
+        """Called when the server shuts down, which waits until each HTTP/2 client has received a GOAWAY.
+
+        HTTP/1 has no such frame, so this tells the server at once not to wait for this connection.
+        """
         self._server.drained(self)
 
     def abort(self, why: str) -> None:

@@ -1,13 +1,13 @@
 """The aggregation layer's view of APIServices, which delegate an API to an extension API server.
 
 The REST server asks the `Aggregator` whether a request belongs to such an aggregated API, and has it forward
-the request. Discovery and OpenAPI get the servers' *documents* from it: their discovery information and their
-OpenAPI schemas. An APIService may also take over an API that the master (this control plane server) serves
-locally, such as metrics.k8s.io or a custom kind.
+the request. It also provides each extension server's *documents*: its discovery information and its OpenAPI
+schemas. An APIService may take over an API that the master (this control plane server) otherwise serves
+itself, such as metrics.k8s.io or a custom kind.
 
 A `RestCall` is one request, and its `target` has what the method and the URL name: the verb, the resource and
 so on. A *route* (`RestRoute`) describes one resource of the REST API, and has its handlers by verb.
-`Outbound` has the pools of the master's connections to other servers.
+`Outbound.pools()` returns the connection pools through which requests are proxied.
 """
 
 import asyncio
@@ -53,7 +53,8 @@ class Aggregator:
         self._outbound = outbound
         # By the name of the APIService.
         self._documents: dict[str, ApiServiceDocuments] = {}
-        # The names of the aggregated APIServices, and the event loop's time when `find` last refreshed them.
+        # The names of the APIServices that name a Service for an API that is not built in (`is_aggregated`),
+        # and the event loop's time when `find` last refreshed them.
         self._cached_names: frozenset[str] = frozenset()
         self._cached_at = -_NAMES_CACHE_SECONDS
 
@@ -83,11 +84,11 @@ class Aggregator:
             if name not in self._cached_names:
                 return None
         try:
-            service = await self._objects.get(API_SERVICE, "", name)
+            service = await self._objects.get(API_SERVICE, namespace="", name=name)
         except NotFound:
             return None
-        # `is_proxied` is false if the APIService names no Service. It is also false for metrics.k8s.io while
-        # the metrics server is unavailable, because the masters then serve that API themselves.
+        # `is_proxied` is false in two cases: the APIService names no Service, or it is that of metrics.k8s.io
+        # and is unavailable. Unlike kube-apiserver, a master can serve the metrics API itself.
         return service if is_proxied(service) else None
 
     def route(
@@ -99,7 +100,8 @@ class Aggregator:
 
         async def answer(call: RestCall) -> HttpResponse | None:
             if local_route is not None:
-                # `call.route` is the proxy's route by now. Restore it, in case `local_handler` is called.
+                # The caller of `route` has replaced `call.route` with the route returned below. Put the
+                # original back, because `local_handler` expects it.
                 call.route = local_route
             return await self.forward(call, service, local_handler, is_stream=is_stream)
 
@@ -164,11 +166,11 @@ class Aggregator:
 
     def stop(self) -> None:
         """Stops fetching documents."""
-        self.documents({})
+        self.documents(services={})
 
 
 def _proxied_rights(call: RestCall, attributes: Attributes) -> Sequence[Attributes]:
-    """Returns the permissions for a proxied request.
+    """Returns the permissions that the caller needs, given the request's authorization attributes.
 
     A list or a watch whose field selector names one object needs the permission for that object only.
     """

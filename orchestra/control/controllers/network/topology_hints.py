@@ -1,7 +1,7 @@
 """Tracks the CPU capacity of each zone for topology aware routing, and records events about hints.
 
 The EndpointSlice controller imports this module when the first Service asks for such routing.
-`plans.topology_hints` computes the hints from these capacities.
+`plans/topology_hints.py` computes the EndpointSlices' zone hints from these capacities.
 """
 
 from collections.abc import Callable, Mapping
@@ -25,15 +25,15 @@ class ZoneCapacities:
         self._replan = replan
         # By node name: the zone and the allocatable millicores of each ready node outside the control plane.
         self._capacities: dict[str, tuple[str, int]] = {}
-        # The Services that ask for hints. For each address type, the value is the problem that the last event
-        # reported, or "" if that event reported that hints are enabled.
+        # Has an entry for each Service that asks for hints. It maps an address type (IPv4 or IPv6) to the
+        # reason for having no hints that was last recorded in an Event, or to "" if hints were enabled.
         self._reported: dict[Key, Mapping[str, str]] = {}
         nodes.subscribe(self._node_changed)
 
     def zone_cpus(self, service: core.Service) -> dict[str, int] | None:
-        """Returns the millicores by zone, and registers the Service for `replan`.
+        """Returns the allocatable millicores by zone, or None if a node has no zone or no allocatable CPU.
 
-        Returns None if a node has no zone or no allocatable CPU.
+        From now on, `replan` is called for this Service whenever a capacity changes.
         """
         self._reported.setdefault(key_of(service), {})
         return cpu_by_zone(self._capacities.values())

@@ -2,16 +2,19 @@
 
 Source: kube-scheduler's InterPodAffinity. See `contract.py` for the plugin interfaces.
 
-A "shape" has the fields of a pod that affect scheduling, and sets of nodes are bitmasks. A term's `scope` is
-its selector and namespaces, and `key` is its topology key. Its `weight` is negative for anti-affinity, and is
-1 or -1 if the term is required. A "counter" has the number of matching pods in each topology domain, and its
-`occupied` is the set of nodes whose domain has any. A "placed" pod is bound to a node or assumed on one. The
-`view` has all nodes and placed pods.
+A `PodShape` has the fields of a pod that affect scheduling. A "placed" pod is bound to a node or assumed on
+one. The `view` has all nodes and placed pods. Sets of nodes are bitmasks.
 
-`PodQuery(scopes)` counts the pods that are in all of the scopes, and `PodQuery(term=...)` the pods that
-declare that term themselves. An `Exclusion` has the nodes that one rule forbids, and the reason for the
-FailedScheduling message. It is resolvable if evicting pods may remove it. A `NodesByValue` maps a number,
-such as a score, to the set of nodes that have it.
+An affinity term's `scope` is its label selector and namespaces, and `key` is its topology key. Its `weight`
+is negative for anti-affinity, and is 1 or -1 if the term is required.
+
+`topology.counter(query, key)` has the number of placed pods that match the query in each topology domain. Its
+`occupied` is the set of nodes whose domain has any. `PodQuery(scopes)` matches the pods that every one of the
+scopes selects, and `PodQuery(term=...)` the pods that declare that term themselves.
+
+An `Exclusion` has the nodes that one rule forbids, and the reason for the FailedScheduling message. It is
+resolvable if evicting pods may remove it. A `NodesByValue` maps a number, such as a score, to the set of
+nodes that have it.
 """
 
 from collections.abc import Iterator
@@ -38,6 +41,7 @@ class InterPodAffinity:
         """Yields the nodes that each required term excludes."""
         topology = view.topology
         terms = shape.rules.terms
+        # As in Kubernetes, API validation accepts some invalid selectors. Such a pod fits no node.
         if shape.rules.selector_error:
             yield Exclusion(
                 view.node_index.all,
@@ -77,9 +81,11 @@ class InterPodAffinity:
         sums = {0: candidates.nodes}
         for term, query in counted:
             by_count = topology.counter(query, term.key).nodes_by_count
-            sums = add_to_values(sums, [(count * term.weight, nodes) for count, nodes in by_count.items()])
-        # The scheduler checks free resources lazily, so some candidates may lack room for the pod. These are
-        # the lowest and the highest sum among the candidates that have room.
+            gains = [(count * term.weight, nodes) for count, nodes in by_count.items()]
+            # Each (amount, nodes) raises the sums of those nodes by that amount.
+            sums = add_to_values(sums, gains)
+        # Unlike in kube-scheduler, the candidates may include nodes that lack the resources for the pod.
+        # `value_range` skips those, and returns the lowest and the highest sum among the others.
         low, high = candidates.value_range(sums) if len(sums) > 1 else (0, 0)
         return map_values(sums, lambda total: MAX_SCORE * (total - low) // (high - low)) if high > low else {}
 
@@ -89,12 +95,13 @@ def _affinity_exclusions(
 ) -> Iterator[Exclusion]:
     """Applies required affinity. As in Kubernetes, a placed pod counts only if all terms match it."""
     scopes = tuple(dict.fromkeys(term.scope for term in terms))
-    # Getting a counter hashes all scopes, so it is done only once for each topology key.
+    # Looking up a counter takes time for each scope, so it is done only once for each topology key.
     by_key = {
         key: view.topology.counter(PodQuery(scopes), key) for key in dict.fromkeys(term.key for term in terms)
     }
     counters = [by_key[term.key] for term in terms]
-    # The first of several pods with an affinity to each other may go to any node with the topology keys.
+    # If no placed pod matches, but the pod matches its own terms, it is the first of a group of pods with an
+    # affinity to each other. It may then go to any node that has the topology keys as labels.
     has_matching_pod = any(counter.occupied for counter in counters)
     is_first = not has_matching_pod and view.topology.is_in_scopes(shape, *scopes)
     for term, counter in zip(terms, counters, strict=True):

@@ -1,11 +1,11 @@
-"""Reads the files in conda packages, and adapts them to the path at which a host will have them.
+"""Reads the files in conda packages, and writes the path of their future installation into them.
 
 `orchestra fleet`, which installs a cluster on hosts over SSH, uses this to repack conda-forge's Python for
 hosts that have no suitable Python. A conda package contains a "placeholder" wherever a file has to name the
-installation's path, its "prefix".
+installation's path, its "prefix". Source: conda's documentation, "Package specification".
 
-The files stay in memory, because the file system of the user's computer may lack links and modes, or ignore
-the case of names. Source: conda's documentation, "Package specification".
+The files are never unpacked to the disk of the user's computer. Its file system (on Windows, for example) may
+lose symbolic links and permission bits, or confuse two names that differ only in case.
 """
 
 import json
@@ -41,7 +41,7 @@ def files_of(
 ) -> Iterator[tuple[tarfile.TarInfo, bytes]]:
     """Yields the wanted files and links of a package with their content, for an installation at `prefix`."""
     placeholders = _placeholders(package)
-    for entry, content in _entries(package, "pkg-", is_wanted):
+    for entry, content in _entries(package, part="pkg-", is_wanted=is_wanted):
         if entry.isreg() and entry.name in placeholders:
             placeholder, is_binary = placeholders[entry.name]
             content = relocated(content, placeholder.encode(), prefix.encode(), is_binary=is_binary)
@@ -65,7 +65,8 @@ def relocated(content: bytes, placeholder: bytes, prefix: bytes, *, is_binary: b
 def _placeholders(package: Path) -> dict[str, tuple[str, bool]]:
     """Returns, by path, each file's placeholder and whether the file is a binary, if it has a placeholder."""
     wanted = ("info/paths.json", "info/has_prefix")
-    metadata = {entry.name: data for entry, data in _entries(package, "info-", lambda name: name in wanted)}
+    entries = _entries(package, part="info-", is_wanted=lambda name: name in wanted)
+    metadata = {entry.name: data for entry, data in entries}
     paths = metadata.get("info/paths.json")
     has_prefix = metadata.get("info/has_prefix")
     if paths:
@@ -99,7 +100,7 @@ def _entries(
         with (
             outer.open(name) as packed,
             zstd.open(packed) as decompressed,
-            tarfile.open(None, "r|", decompressed) as tar,
+            tarfile.open(mode="r|", fileobj=decompressed) as tar,
         ):
             yield from _read_wanted(tar, is_wanted)
 

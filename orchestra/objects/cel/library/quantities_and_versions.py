@@ -19,8 +19,8 @@ from orchestra.objects.cel.types import BOOL, DOUBLE, INT, STRING, object_type
 from orchestra.objects.cel.values import Opaque, format_for_error
 from orchestra.objects.quantity import NANO
 
-QUANTITY: Final = object_type("kubernetes.Quantity", {})
-SEMVER: Final = object_type("kubernetes.Semver", {})
+QUANTITY: Final = object_type("kubernetes.Quantity", fields={})
+SEMVER: Final = object_type("kubernetes.Semver", fields={})
 
 _VERSION_LENGTH_MAX: Final = 1024
 _NUMBER: Final = r"0|[1-9][0-9]{0,19}"
@@ -37,8 +37,8 @@ class QuantityValue(Opaque):
     type_name = QUANTITY.name
     # The exact amount, in billionths.
     nanos: int
-    # Whether Kubernetes treats it as an integer, which depends on the notation and not only on the amount:
-    # `1.5k` is an integer, but `1.0`, `1000m` and `1.5Gi` are not.
+    # Whether it is written as an integer, which Kubernetes' `isInteger()` requires. That depends on the
+    # notation and not only on the amount: `1.5k` qualifies, but `1.0`, `1000m` and `1.5Gi` do not.
     is_whole: bool = field(compare=False)
 
     def is_integer(self) -> bool:
@@ -67,11 +67,12 @@ class Semver(Opaque):
 
 
 def _parse_quantity(text: str) -> QuantityValue:
-    # Truncate first, because the parser caches its input. An overlong string is still refused.
+    # The parser caches its input, so keep huge strings from it. A truncated string is still one character too
+    # long, and is refused.
     nanos = quantity.parse_quantity(text[: quantity.LENGTH_MAX + 1]).nanos
     number = text[: len(text) - len(text.lstrip("+-.0123456789"))]
-    # `step` is the precision of the notation: `0.01k` for `1.25k`, and `0.1` for `1.0`. A quantity counts as
-    # an integer only if its step is an integer.
+    # `step` is the same text with its last digit set to 1 and all others to 0: `0.01k` for `1.25k`, and `0.1`
+    # for `1.0`. A quantity counts as an integer only if its step is an integer.
     step = quantity.parse_quantity(re.sub(r"[0-9]", "0", number.rstrip("."))[:-1] + "1" + text[len(number) :])
     is_binary_fraction = text.endswith("i") and "." in number
     return QuantityValue(nanos, step.nanos % NANO == 0 and not is_binary_fraction)
@@ -140,11 +141,11 @@ OVERLOADS: Final = (
     method("asInteger", (QUANTITY,), INT, _as_integer),
     method("asApproximateFloat", (QUANTITY,), DOUBLE, _as_float),
     *(
-        method("add", (QUANTITY, operand_type), QUANTITY, lambda _, a, b: a.plus(b, 1))
+        method("add", (QUANTITY, operand_type), QUANTITY, lambda _, a, b: a.plus(b, sign=1))
         for operand_type in (QUANTITY, INT)
     ),
     *(
-        method("sub", (QUANTITY, operand_type), QUANTITY, lambda _, a, b: a.plus(b, -1))
+        method("sub", (QUANTITY, operand_type), QUANTITY, lambda _, a, b: a.plus(b, sign=-1))
         for operand_type in (QUANTITY, INT)
     ),
     *(

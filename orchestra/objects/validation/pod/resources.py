@@ -1,12 +1,12 @@
 """Validates the resource requests, limits and claims of containers and of whole pods.
 
-`containers.py` and `spec.py` call it, and so does the validation of LimitRanges and RuntimeClasses.
+It is called by `containers.py` and `spec.py`, and by the validators of LimitRanges and RuntimeClasses.
 Source: Kubernetes' validateResourceRequirements and validatePodResources.
 
-FieldErrors collects the errors. An error added through `errors.lenient` rejects a REST request, but is only a
-warning for a write by a controller or through Orchestra's own gRPC API. That keeps compatibility with release
-0.4.0, which did not enforce those rules. `with_kubernetes_path(ours, theirs)` records the field path that
-Kubernetes reports for an error, where Orchestra's path differs.
+FieldErrors collects the errors. `errors.lenient` is for the rules that Orchestra 0.4.0 did not enforce yet.
+Breaking one fails a request to the Kubernetes REST API. For compatibility, it is only a warning in a write by
+a controller or through Orchestra's own gRPC API. After `errors.with_kubernetes_path(path, kubernetes_path)`,
+REST clients see an error at `path` under the field path that Kubernetes would report.
 """
 
 from collections.abc import Mapping
@@ -105,7 +105,7 @@ def validate_claims(
             errors.not_found(item_path, claim.name)
         if claim.request:
             errors.check(f"{item_path}.request", claim.request, names.dns_label)
-        # Without a request, the container uses all of the claim.
+        # An empty `request` refers to the whole claim, so it overlaps any other reference to that claim.
         if requests and (not claim.request or "" in requests or claim.request in requests):
             errors.duplicate(item_path, claim.name)
         requests.add(claim.request)
@@ -116,8 +116,8 @@ def validate_pod_resources(errors: FieldErrors, spec: core.PodSpec, path: str) -
     pod_resources = spec.resources
     path = f"{path}.resources"
     validate_resources(errors, pod_resources, path)
-    # The comparisons below need quantities that parse. A malformed quantity is never a lenient error, so
-    # continue only if all errors so far are lenient.
+    # The comparisons below would raise for a malformed quantity. That is reported as an ordinary error, so
+    # stop if there is any error other than a lenient one.
     if not all(each.lenient for each in errors.violations):
         return
     errors = errors.lenient
@@ -128,8 +128,8 @@ def validate_pod_resources(errors: FieldErrors, spec: core.PodSpec, path: str) -
             # Only some resources may be set for a pod as a whole.
             if not is_pod_level(name):
                 errors.not_supported(f"{path}.{field}[{name}]", name, ("cpu", _HUGE_PAGES_PREFIX, "memory"))
-    # `total` is the highest sum of the requests of containers that run at the same time. Like the result of
-    # `amount_of`, it is in millicores for cpu, and in whole units for other resources.
+    # `total` is the containers' effective request, which takes init containers and sidecars into account.
+    # Like the result of `amount_of`, it is in millicores for cpu, and in whole units for other resources.
     for name, total in sorted(containers_amounts(spec).items()):
         if name not in pod_resources.requests:
             continue

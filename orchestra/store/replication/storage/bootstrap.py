@@ -1,8 +1,8 @@
 """Computes the ids and the initial membership for a new cluster, like etcd's `--initial-cluster`.
 
-A master (control plane server) uses this at its first start, and so does the restoring of a backup. The
-result is written to the new data directory of the master's Raft member. Peer addresses are those at which
-members reach each other.
+Each master (control plane server) embeds one member of a Raft cluster, which takes the place of etcd. This
+module is used at a master's first start, and when a backup is restored. The result is written to the member's
+new data directory. Peer addresses are those at which members reach each other.
 """
 
 import secrets
@@ -65,17 +65,17 @@ def several_members(members: Mapping[str, Sequence[str]], name: str, token: str 
                 )
         # The empty string separates one member from the next.
         hashed_parts += [member, *addresses, ""]
-    cluster_id = _digest(16, hashed_parts).hex()
+    cluster_id = _digest(hashed_parts, size_bytes=16).hex()
     ids = {
-        member: int.from_bytes(_digest(8, [cluster_id, member, *addresses])) or 1
+        member: int.from_bytes(_digest([cluster_id, member, *addresses], size_bytes=8)) or 1
         for member, addresses in sorted_members
     }
     configuration = _configuration([(ids[member], member, addresses) for member, addresses in sorted_members])
     return Bootstrap(cluster_id, ids[name], name, configuration)
 
 
-def _digest(size: int, parts: Sequence[str]) -> bytes:
-    digest = blake2b(digest_size=size)
+def _digest(parts: Sequence[str], *, size_bytes: int) -> bytes:
+    digest = blake2b(digest_size=size_bytes)
     for part in parts:
         data = part.encode()
         digest.update(len(data).to_bytes(4))
@@ -93,6 +93,6 @@ def _configuration(members: Sequence[tuple[int, str, Sequence[str]]]) -> Configu
     )
     return Configuration(
         voters=frozenset(member_id for member_id, _, _ in members),
-        # Raft does not interpret the context. It carries the members' names and addresses.
+        # `context` is opaque data to the Raft algorithm. Here it carries the members' names and addresses.
         context=membership.SerializeToString(deterministic=True),
     )

@@ -1,8 +1,8 @@
 """The input and output types of this package: what a node's HAProxy should serve, and its request counters.
 
-The routes come from Ingresses and Gateway API objects, in the model of `routes_v1.proto`. There a front is
-one listening port, and a host is one host name on a front, with its rules. `manager.py` in the package above
-builds a `DesiredConfig`, and `proxy.py` applies it.
+Orchestra implements Ingresses and the Gateway API with an HAProxy on the node. They are translated to the
+messages of `routes_v1.proto`: a `Front` is one listening port, like an HAProxy frontend, and a `Host` is one
+host name on a front, with its rules. `../manager.py` builds a `DesiredConfig`, and `proxy.py` applies it.
 """
 
 from collections.abc import Mapping
@@ -11,7 +11,8 @@ from dataclasses import field
 from orchestra.base.records import dataclass
 from orchestra.pb import routes_v1_pb2 as routes
 
-# (the front's name, the host name, whether a wildcard in it matches exactly one label)
+# (the front's name, the host name, whether a `*` in the host name matches only one DNS label, as in
+# Ingresses)
 HostKey = tuple[str, str, bool]
 # (namespace, service, the Service's port)
 ServicePort = tuple[str, str, int]
@@ -44,10 +45,11 @@ class DesiredConfig:
     # The endpoints that may get new requests. A Service port without an entry has none. For an ExternalName
     # Service, the address is a DNS name.
     endpoints: Mapping[ServicePort, frozenset[Address]] = field(default_factory=dict)
-    # The addresses from which the proxy connects to endpoints, at most one of each IP family.
+    # The node's IP addresses from which HAProxy connects to endpoints, at most one of each IP family.
     sources: tuple[str, ...] = ()
-    # The ports of Services whose workloads are scaled to zero replicas while they are unused. While such a
-    # port has no endpoints, the agent (the node daemon) keeps its requests waiting until a pod is ready.
+    # The ports of Services whose workloads Orchestra scales to zero replicas while they are unused. While
+    # such a port has no endpoints, HAProxy passes its requests to the node agent, which holds them until the
+    # port has endpoints again.
     scale_to_zero_ports: frozenset[ServicePort] = frozenset()
 
 
@@ -57,8 +59,8 @@ class RequestCounters:
 
     # How often HAProxy has reloaded. Each reload starts a new worker, whose counters start at zero.
     reloads: int
-    # The newest worker's open requests and total requests, for each port that is in `scale_to_zero_ports`, or
-    # was so earlier and still has a backend in HAProxy.
+    # (open requests, total requests) in the newest worker, for each port in `scale_to_zero_ports`. A port
+    # that has been removed from that set is still included as long as HAProxy has a backend for it.
     requests: Mapping[ServicePort, tuple[int, int]]
     # The endpoints to which workers from before a reload still have a request or a WebSocket open.
     old_worker_endpoints: frozenset[Address] = frozenset()

@@ -1,26 +1,25 @@
 """Computes the *proposal* of one HorizontalPodAutoscaler metric: the number of replicas that it calls for.
 
-`decision.plan` calls `propose` for each metric. The algorithm is that of Kubernetes' replica_calculator.go.
-Values are in thousandths of their unit, and a *ratio* is a measured value divided by its target. The agents
-(the node daemons, like the kubelet) measure CPU and memory. All other metrics are *readings* from a metrics
-adapter. A reading's `asked_ns` is the monotonic time at which it was requested, and its `items` are pairs of
-an object's name and its value.
+`decision.py` calls `propose` for each metric. The algorithm is that of Kubernetes' replica_calculator.go.
+Values are in thousandths of their unit, and a *ratio* is a measured value divided by its target. The node
+agents (Orchestra's kubelets) measure CPU and memory. All other metrics are *readings* from a metrics adapter.
+A reading's `asked_ns` is the monotonic time at which it was requested, and its `items` are pairs of an
+object's name and its value.
 
 A *decision* is one computation of an autoscaler's replicas, and `observed` is its input: the `autoscaler`,
 its workload's `scale` subresource and `pods`, the `readings` by the metric's index, the agents' measurements
 (`loads`) by pod uid, and the current time by the monotonic clock (`now_ns`) and the wall clock (`wall_ns`).
 
-`history` is what earlier decisions have recorded, with monotonic times. Its `serving` maps each serving pod's
-uid to the time since which it serves, and its `past_serving_periods` has the start and the end for each pod
-that has recently stopped serving. Its `serving_at` counts the pods that were serving at a given time.
+A pod is *serving* while it is running and ready. `history` is what earlier decisions have recorded, with
+monotonic times. `history.serving` maps each serving pod's uid to the time at which it began to serve.
+`history.past_serving_periods` has a pair (began, stopped) for each pod that has recently stopped serving.
 
 Kubernetes decides every 15 s, on measurements that all pods took at about the same time. Here a decision can
-follow the last within a second, on measurements of different ages. So this module also considers which pods
-were *serving* (running and ready) while each measurement was taken:
+follow the last within a second, on measurements of different ages. That causes two special cases:
 
-- A *latecomer* is a pod that began to receive traffic after an older pod's measurement began. That
-  measurement may include traffic that has since moved to the latecomer. So that this traffic is not counted
-  twice, the latecomer is treated as unready.
+- A *latecomer* is a new pod that began to receive traffic after an older pod's measurement began. Suppose
+  that pod A was measured with all of the traffic, and then pod B took over half of it. Their measurements
+  would add up to 150 % of the real load. So B, the latecomer, is treated as unready.
 - A *brief* measurement averages CPU usage over less than 10 s, and may show only a spike or a pause.
 """
 
@@ -52,8 +51,8 @@ _CPU_INITIALIZATION_NS: Final = 300 * NS_PER_SECOND
 _INITIAL_READINESS_NS: Final = 30 * NS_PER_SECOND
 # For this long after a pod has become ready, its CPU usage may still be due to its start-up.
 _YOUNG_NS: Final = 60 * NS_PER_SECOND
-# A pod on a lost node (one whose agent is disconnected) may still be serving, for up to this long. Then it is
-# evicted, unless it has its own toleration.
+# A node is "lost" when its agent has disconnected, and its pods are then marked unready. They may in fact
+# still be serving, until they are evicted. By default that happens after this time.
 _LOST_NODE_SERVING_NS: Final = 300 * NS_PER_SECOND
 # The time that traffic takes to reach a pod that has become ready.
 _TRAFFIC_SHIFT_NS: Final = NS_PER_SECOND
@@ -79,10 +78,10 @@ class Proposal:
     """The number of replicas that one metric calls for, and how reliable that number is."""
 
     replicas: int
-    # The replicas that would be needed if the pods with brief measurements were idle; at most `replicas`. It
-    # is used to keep a short spike from causing one scale-up after another.
+    # The replicas that would be needed if the pods with brief measurements were idle; at most `replicas`.
+    # Later scale-ups are limited relative to this number, so that repeated spikes do not each add replicas.
     sustained: int
-    # The fewest replicas that are safe. Going lower would rely on measurements that are missing or outdated.
+    # A lower limit for a scale-down. It keeps replicas for the pods whose load may not have been measured.
     floor: int
     # The metric's value, for the autoscaler's status.
     current: v2.MetricValueStatus
@@ -106,7 +105,7 @@ class _PerPodTarget(NamedTuple):
 
     # Returns the ratio for the values of some pods, which are keyed by pod name.
     ratio: Callable[[Mapping[str, int]], float]
-    # Returns the value that a pod without a measurement is assumed to have before a scale-down, by pod name.
+    # Takes the name of a pod without a measurement. Returns the value to assume for it if the ratio is <= 1.
     assumed: Callable[[str], int]
     # Returns the metric's value for the autoscaler's status.
     status: Callable[[Mapping[str, int]], v2.MetricValueStatus]
@@ -132,7 +131,7 @@ def propose(observed: AutoscalerObserved, history: AutoscalerHistory, index: int
         raise UnusableMetric(f"unable to get {name}: {reading.error}")
     if metric.type == "Pods":
         samples = {pod: _Sample(value, reading.asked_ns) for pod, value in reading.items}
-        return _propose_from_pods(observed, history, samples, _average_target(source.target), "")
+        return _propose_from_pods(observed, history, samples, _average_target(source.target), resource="")
     is_average = source.target.HasField("averageValue")
     if metric.type == "Object":
         is_average = source.target.type == "AverageValue"
@@ -155,7 +154,10 @@ def _is_tolerated(observed: AutoscalerObserved, ratio: float) -> bool:
 
 
 def _unless_tolerated(observed: AutoscalerObserved, ratio: float, wanted: int) -> int:
-    """Returns `wanted`, or the current replicas if the ratio is within tolerance or points the other way."""
+    """Returns the current replicas if the ratio is within tolerance, and otherwise `wanted`.
+
+    A ratio above 1 never lowers the replicas, and a ratio below 1 never raises them.
+    """
     current = observed.scale.spec.replicas
     if _is_tolerated(observed, ratio):
         return current
@@ -198,9 +200,10 @@ def _propose_from_total(
         ratio = total / _milli(target.value)
         if not observed.pods and not _is_tolerated(observed, ratio):
             raise NoMeasurements(f"unable to calculate ready pods: {_NO_PODS}")
-        # Use the pods that were serving at the time of the reading. With the current pods, the same reading
-        # would be multiplied again after each scale-up.
-        replicas = _unless_tolerated(observed, ratio, math.ceil(ratio * history.serving_at(reading.asked_ns)))
+        # Use the pods that were serving at the time of the reading, not the current ones. Otherwise a single
+        # reading with the ratio 2 would double the replicas at every decision, until the next reading.
+        pods_at_reading = history.serving_at(reading.asked_ns)
+        replicas = _unless_tolerated(observed, ratio, math.ceil(ratio * pods_at_reading))
         current = _value_status("value", total)
     return Proposal(replicas, sustained=replicas, floor=0, current=current)
 
@@ -311,10 +314,11 @@ def _readiness_changed_ns(pod: core.Pod) -> int:
 def _cap_young_pods(
     observed: AutoscalerObserved, samples: Mapping[str, _Sample], values: Mapping[str, int]
 ) -> dict[str, int]:
-    """Returns each pod's CPU usage, capped at the highest usage of the pods that have been ready for a while.
+    """Returns each pod's CPU usage, capped at the highest usage of the pods that are no longer young.
 
-    An application may be ready before it has finished starting. Each new pod would then cause a further
-    scale-up. If all pods are young, those that became ready first set the cap.
+    A pod is young for `_YOUNG_NS` after it has become ready. It may still use much CPU for its start-up,
+    which would look like load and cause another scale-up. If all pods are young, those that became ready
+    first set the cap.
     """
     since = {pod.metadata.name: _readiness_changed_ns(pod) for pod in observed.pods}
     first_ns = min(since[name] for name in values)
@@ -366,8 +370,8 @@ def _propose_from_pods(
 ) -> Proposal:
     """Returns the proposal of a metric that has a value for each pod.
 
-    `has_unmeasured_pod` means that a pod that may be serving has no measurement, which forbids any
-    scale-down.
+    `resource` is "cpu" or "memory", or "" for a metric from an adapter. `has_unmeasured_pod` means that a pod
+    that may be serving has no measurement, which forbids any scale-down.
     """
     if not observed.pods:
         raise NoMeasurements(_NO_PODS)
@@ -405,19 +409,24 @@ def _propose_from_pods(
     else:
         filled = values | {name: per_pod_target.assumed(name) for name in missing}
     ratio = per_pod_target.ratio(filled)
+    # Nothing is scaled if `measured` is 1, or if the adjusted values put the ratio on the other side of 1.
     is_reversed = measured == 1 or (ratio > 1) != (measured > 1)
     replicas = current if is_reversed else _unless_tolerated(observed, ratio, math.ceil(ratio * len(filled)))
 
     brief = {name for name in values if samples[name].is_brief}
     sustained = replicas
+    # A scale-up that is based on no brief measurement counts as sustained in full.
     if brief or replicas <= current:
         sustained = min(
             replicas, math.ceil(per_pod_target.ratio(values | dict.fromkeys(brief, 0)) * len(values))
         )
 
-    # The measurements may miss the load of some pods, so the floor has one extra replica for each: pods with
-    # brief measurements, serving pods that were treated as unready, pods whose measurement began before they
-    # were serving, and pods that stopped serving after the oldest measurement began.
+    # The floor is the proposal plus one replica for each pod whose load may have been missed, but at most the
+    # current replicas. Such pods are:
+    # - pods with brief measurements;
+    # - serving pods that were treated as unready;
+    # - pods whose measurement began before they were serving;
+    # - pods that stopped serving after the oldest measurement began.
     began_ns = min(samples[name].began_ns for name in values)
     unsure = brief.union(
         (name for name in unready if name in serving_since),
@@ -426,4 +435,5 @@ def _propose_from_pods(
     stopped_count = sum(until_ns > began_ns for _, until_ns in history.past_serving_periods)
     floor = replicas + len(unsure) + stopped_count
     floor = current if has_unmeasured_pod else min(floor, current)
-    return Proposal(replicas, sustained, floor, per_pod_target.status(values), bool(brief), bool(late))
+    status = per_pod_target.status(values)
+    return Proposal(replicas, sustained, floor, status, is_brief=bool(brief), has_latecomers=bool(late))
