@@ -20,7 +20,7 @@ _DESCRIPTORS_MAX = 16
 class SpawnerConnection:
     """A connected Unix socket on the running event loop.
 
-    The connection fails if more than three frames of the largest size are received and not yet read.
+    The connection fails if more than 3 * FRAME_MAX bytes have been received and not yet read.
     """
 
     def __init__(self, spawner: socket.socket) -> None:
@@ -30,7 +30,7 @@ class SpawnerConnection:
         self._received = bytearray()
         self._unsent = bytearray()
         # Received file descriptors that no caller has taken yet: one list for each frame that was sent with
-        # any. One call of `recv_fds` never returns those of two frames.
+        # any. The kernel never merges the descriptors of two sends into one read.
         self._descriptors: deque[list[int]] = deque()
         # Wakes `read` when data has arrived or the connection has failed.
         self._changed = asyncio.Event()
@@ -54,8 +54,8 @@ class SpawnerConnection:
     def take_descriptors(self) -> list[int]:
         """Returns the descriptors that came with the frame that was read last. The caller closes them.
 
-        Call it exactly once for each frame whose content says that descriptors were sent with it. Some or all
-        are missing if this process had too many open files when they arrived.
+        Only the frame's content tells whether the spawner has attached descriptors. Call this exactly once
+        for each such frame. Some or all are missing if this process had too many open files on their arrival.
         """
         return self._descriptors.popleft()
 
@@ -89,13 +89,13 @@ class SpawnerConnection:
             self._fail(error)
             return
         for fd in fds:
-            # recv_fds may ignore MSG_CMSG_CLOEXEC. A subprocess of the agent that inherited a descriptor
-            # would keep its port or namespace alive.
+            # recv_fds may ignore MSG_CMSG_CLOEXEC. A subprocess of the agent must not inherit these
+            # descriptors, or it would keep the sockets and Linux namespaces that they refer to open.
             os.set_inheritable(fd, False)
         if fds or flags & socket.MSG_CTRUNC:
             self._descriptors.append(fds)
         self._received += data
-        # These messages are shown after "the spawner is gone", so "it" is the spawner.
+        # `client.py` reports these errors as "the spawner is gone (it has closed the connection)".
         if not data:
             self._fail(ConnectionResetError("it has closed the connection"))
         elif len(self._received) > 3 * FRAME_MAX:

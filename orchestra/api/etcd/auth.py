@@ -1,4 +1,4 @@
-"""etcd's Auth service. A client logs in with a cluster user's name, and that user's token as the password.
+"""etcd's Auth service. A client logs in as a user of the cluster, with its bearer token as the password.
 
 Orchestra's masters (its control plane servers) also serve etcd's API, where the cluster's users and RBAC
 roles replace etcd's own. So apart from the login, the service behaves like an etcd without any users or
@@ -42,6 +42,7 @@ class AuthService:
         return self._gate is not None and self._gate.keys.is_secure
 
     async def enable(self, request: pb.AuthEnableRequest) -> pb.AuthEnableResponse:
+        # etcd also refuses to enable authentication while it has no user named root.
         raise EtcdError(ROOT_USER_NOT_EXIST)
 
     async def disable(self, request: pb.AuthDisableRequest) -> pb.AuthDisableResponse:
@@ -55,13 +56,13 @@ class AuthService:
         )
 
     async def authenticate(self, request: pb.AuthenticateRequest) -> pb.AuthenticateResponse:
-        # `trust.stage` tells how far authentication has been turned on: OPEN (not at all), PREPARING, MOVING
-        # (tokens work, but are not required yet) or SECURE (they are required).
+        # Authentication can be turned on in a running cluster, in stages. MOVING is the first stage in which
+        # the cluster accepts tokens, though it does not require them yet.
         if self._gate is None or self._gate.keys.trust.stage < MOVING:
             raise EtcdError(AUTH_NOT_ENABLED)
         try:
             # With no audiences given, the token must be for the cluster's API.
-            user = (await self._gate.review_token(request.password, ())).user
+            user = (await self._gate.review_token(request.password, audiences=())).user
         except Unauthorized as error:
             self._gate.log_refusal("Authenticate", CALLER_ADDRESS.get(), error)
             raise EtcdError(AUTH_FAILED) from None

@@ -52,7 +52,7 @@ class UnsupportedMediaType(BadRequest):
     """The request's body has a media type that this path does not accept."""
 
 
-# Errors whose Status has another reason than their `reason` attribute, which the gRPC API sends.
+# A Status normally gets the error's `reason` attribute as its reason. These errors get a different one.
 _REASONS: Final[Mapping[type[ApiError], str]] = {
     PreconditionFailed: "Conflict",
     TooLarge: "RequestEntityTooLarge",
@@ -68,7 +68,7 @@ def no_such_path() -> NotFound:
 
 def invalid_options(kind: str, field: str, message: str, reason: str) -> Invalid:
     """Returns the error for an invalid query parameter. `kind` is ListOptions, CreateOptions or the like."""
-    return invalid(f"{kind}.meta.k8s.io", "", [Violation(field, message, reason)])
+    return invalid(f"{kind}.meta.k8s.io", name="", violations=[Violation(field, message, reason)])
 
 
 def failure_status(error: ApiError, group: str = "") -> Status:
@@ -86,9 +86,9 @@ def failure_status(error: ApiError, group: str = "") -> Status:
         # An expired list can offer a token with which the client may continue anyway.
         setattr(status.metadata, "continue", error.continue_)
     details = status.details
-    # `error.kind` is a resource (`deployments`) or a kind (`Deployment`), perhaps followed by `.GROUP`. A
-    # missing group is filled in as in Kubernetes: for example, `Deployment "web" is invalid` becomes
-    # `Deployment.apps "web" is invalid`, and `details.group` becomes `apps`.
+    # `error.kind` is a resource (`deployments`) or a kind (`Deployment`), perhaps followed by `.GROUP`.
+    # Kubernetes' errors name the group, so `group` is used where `error.kind` has none. For example,
+    # `Deployment "web" is invalid` becomes `Deployment.apps "web" is invalid`, and `details.group` is `apps`.
     kind, _, own_group = error.kind.partition(".")
     if not own_group and group and error.message.startswith(f"{kind}.{group} "):
         own_group = group
@@ -120,7 +120,8 @@ def _with_nil_paths(error: ApiError) -> ApiError:
         each._replace(path="<nil>") if not each.path or isinstance(each, CombinatorViolation) else each
         for each in error.violations
     ]
-    # `invalid` builds the message again from the violations, so skip an error that has a hand-written one.
+    # `invalid` generates the error's message from the violations. That would overwrite a custom message,
+    # which an error has if `message_lists_violations` is false.
     if violations == list(error.violations) or not error.message_lists_violations:
         return error
     return invalid(error.kind, error.name, violations)

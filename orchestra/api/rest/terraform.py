@@ -5,8 +5,8 @@ annotation that the user's configuration lacks. Orchestra's annotations cannot b
 because users' programs and the node daemons of earlier releases read them.
 
 So `rendering.py` omits them when it sends a single object to this provider, which it recognizes by its
-User-Agent. The provider sometimes replaces all annotations of an object, so `writing.py` tells the store to
-keep the hidden ones. Argo CD, Flux and kubectl compare only what a manifest sets, and get all annotations.
+User-Agent. The provider's updates may then lack them, so `writing.py` keeps such an update from deleting
+them. Argo CD, Flux and kubectl compare only what a manifest sets, and get all annotations.
 """
 
 from typing import Final
@@ -16,7 +16,7 @@ from orchestra.objects.kinds import ApiObject, Kind
 # The provider's User-Agent is "HashiCorp/1.0 Terraform/VERSION", also under OpenTofu. Its first word is the
 # field manager of the provider's writes.
 _FIELD_MANAGER: Final = "HashiCorp"
-# The annotation of a workload that has been scaled to zero while idle.
+# Orchestra can scale an idle workload to zero, and marks it with this annotation.
 _WORKLOAD_ANNOTATIONS: Final = ("asleep",)
 # By kind, the names of the annotations, without their prefix `orchestra.dev/`. Each holds some state of
 # Orchestra's own, whose meaning does not matter here.
@@ -53,7 +53,7 @@ ADDED_ANNOTATIONS: Final = {
 
 
 def hidden_annotations(user_agent: str, kind_name: str) -> tuple[str, ...]:
-    """Returns the keys of the annotations that may be hidden from a client. Only Terraform has any."""
+    """Returns the keys of the annotations to hide from Terraform, or nothing for any other client."""
     return ADDED_ANNOTATIONS.get(kind_name, ()) if user_agent.startswith(f"{_FIELD_MANAGER}/") else ()
 
 
@@ -65,8 +65,8 @@ def without_hidden_annotations(user_agent: str, kind: Kind, encoded: bytes) -> b
     from orchestra.objects.ownership.hidden_annotations import hidden_from
 
     obj: ApiObject = kind.message.FromString(encoded)
-    # `hidden_from` returns the `keys` that the object has, except those that a user has set on purpose:
-    # according to metadata.managedFields, through Terraform or through any client's server-side apply.
+    # `hidden_from` returns the `keys` that the object has, except those that a user has set on purpose. Those
+    # are the ones that metadata.managedFields lists under Terraform's manager, or under any Apply operation.
     for key in hidden_from(_FIELD_MANAGER, keys, obj):
         del obj.metadata.annotations[key]
     filtered: bytes = obj.SerializeToString()

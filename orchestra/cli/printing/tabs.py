@@ -1,6 +1,7 @@
-"""Aligns text at tabs, as Go's tabwriter does: a column is as wide as its widest cell in adjacent lines.
+"""Aligns tab-separated text in columns, as Go's tabwriter does, for the CLI's tables and `describe`.
 
-The command line's tables and descriptions use it.
+A column is as wide as its widest cell. A line without that column, such as a heading without tabs, ends it:
+the lines below get a width of their own.
 """
 
 _ESCAPES = str.maketrans({"\x1b": "^[", "\r": "\\r"})
@@ -19,8 +20,10 @@ def display_width(text: str) -> int:
 
     width = 0
     for character in text:
+        # Combining marks (Mn, Me) and invisible format characters (Cf) have no width.
         if unicodedata.combining(character) or unicodedata.category(character) in ("Cf", "Mn", "Me"):
             continue
+        # W is "wide", and F is "fullwidth".
         width += 2 if unicodedata.east_asian_width(character) in "WF" else 1
     return width
 

@@ -1,8 +1,8 @@
-"""Lets a server-side dry run of several manifests rely on the objects that its earlier steps would create.
+"""Lets the objects in a server-side dry run refer to each other, although none of them is stored.
 
-The server stores nothing in a dry run, so it would reject a pod whose namespace or PriorityClass is defined
-in the same file. `apply`, `create` and `diff` therefore send such "planned objects" along with each request
-that needs them, and admission treats them as existing.
+The server would otherwise reject a pod whose namespace or PriorityClass is defined earlier in the same file.
+So Orchestra extends the dry run: `apply`, `create` and `diff` send such "planned objects" along with each
+request that needs them, and admission treats them as existing.
 """
 
 from typing import TYPE_CHECKING, cast
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 _ROLES = (kinds.ROLE, kinds.CLUSTER_ROLE)
 _LOOKED_UP = (kinds.NAMESPACE, kinds.SERVICE_ACCOUNT, kinds.PRIORITY_CLASS, kinds.RUNTIME_CLASS, *_ROLES)
-# The server rejects a request with a planned object of more than 16 KiB, even if it does not need the object.
+# Larger objects are not sent, because the server fails the whole request if a planned object exceeds 16 KiB.
 _SENT_BYTES_MAX = 16_000
 
 

@@ -5,8 +5,9 @@ It sends no packets: it reads the cluster's objects, and evaluates the policies 
 
 - A "party" is what the SOURCE or the DESTINATION argument names, such as a workload or a Service.
 - An "end" is a single network peer, such as one pod, one node or one external address.
-- A "target" is an end and a port that receive the destination's traffic, such as one pod of a Service. If
-  the client connects to a node port or a hostPort, the target's `entry` is that node and port.
+- A "target" is an end and a port at which the traffic finally arrives. A Service has one target for each of
+  its pods, and the target's `service` is then set. If the client connects to a node port or a hostPort that
+  forwards to the target, the target's `entry` is that node and port.
 - A "path" is one possible connection from an end to a target.
 - An "outcome" is the policies' verdict on a path, with the rule that decides it.
 """
@@ -34,7 +35,7 @@ async def _can_reach(session: Session) -> int:
     # Holds the objects that are read, and the notes: caveats that are printed with the answer.
     cluster = ReachabilityReader(session)
     await cluster.read_nodes()
-    # These are the endpoints of the `kubernetes` Service.
+    # This reads the API servers' addresses from the endpoints of the `kubernetes` Service.
     await cluster.read_api_servers()
     source = await resolve_party(cluster, session.arguments[0], is_source=True)
     targets = await targets_of(
@@ -49,7 +50,8 @@ async def _can_reach(session: Session) -> int:
     )
     if targets and not outcomes:
         if any(each.entry for each in targets):
-            # With externalTrafficPolicy Local, a node port leads only to the Service's pods on that node.
+            # "That node" is the one whose node port the client connects to. With externalTrafficPolicy Local,
+            # the port leads nowhere unless one of the Service's pods runs on that node.
             cluster.note("The two have no IP family in common, or that node has no endpoint of its own.")
         else:
             cluster.note("The two have no IP family in common.")

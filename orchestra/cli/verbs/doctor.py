@@ -2,8 +2,10 @@
 
 This module runs the checks, applies the fixes for --fix, and prints the report. The machine's checks are in
 `hosts/doctor`, and `ClusterChecks` runs those of the cluster. Each check returns "findings": a problem with
-its remedy, and sometimes a script that fixes it. A machine's "purpose" is the roles that it is checked for,
-"master" (control plane) and "agent" (node), with the command-line flags of those two daemons.
+its remedy, and sometimes a script that fixes it.
+
+A machine can run two daemons, called its roles: "master" (control plane) and "agent" (Orchestra's kubelet). A
+`MachinePurpose` has the roles to check the machine for, and the command-line flags of each.
 """
 
 import os
@@ -51,15 +53,16 @@ def _machine_findings(purpose: MachinePurpose, cluster: ClusterChecks) -> list[F
     # The facts are what a shell script reports about this machine, such as its disks and its clock.
     facts = local_facts(purpose)
     found = host_findings(facts, purpose)
-    # What an agent would lack if the current user ran it without root.
+    # If the current user is not root, this checks the requirements for running a node agent as that user.
     found += rootless_findings(purpose)
-    # A node serves Ingresses with HAProxy. This checks that HAProxy is available and its ports are reachable.
-    # `has_routes` is true if the cluster has an Ingress for Orchestra's own ingress controller.
+    # In Orchestra, the node agent runs HAProxy as the built-in ingress controller. If the cluster has an
+    # Ingress for that controller (`has_routes`), this checks HAProxy, and that ports 80 and 443 are open.
     found += route_findings(facts, purpose, has_routes=cluster.has_routes)
-    # `clock` is the offset of a master's clock from this machine's.
+    # `cluster.clock` is how far a master's clock is ahead of this machine's, or None if that is unknown.
     if cluster.clock is not None:
-        is_master = MASTER in purpose.roles
-        found += clock_skew_findings(facts, cluster.clock, "the master's", is_master)
+        found += clock_skew_findings(
+            facts, reference=cluster.clock, reference_name="the master's", is_master=MASTER in purpose.roles
+        )
     return found
 
 
@@ -156,10 +159,10 @@ async def _doctor(session: Session) -> int:
 def _examine_machine(session: Session, cluster: ClusterChecks) -> tuple[_DoctorReport, bool]:
     """Examines this machine, and repairs it with --fix. Returns the report, and whether every fix worked."""
     options = session.options
-    # The roles that run or are configured on this machine, and the problems of their configuration.
+    # This detects the machine's roles. It reports an invalid config file, or a daemon that is not running.
     purpose, setup_findings = local_purpose()
-    # These apply if no role is installed or given with --role. If the user has configured an API server, the
-    # machine counts as a mere client. Otherwise it may be about to join a cluster, so both roles are checked.
+    # Without a detected role or --role, a machine whose CLI is configured for an API server is taken for a
+    # user's workstation, with no role. Any other may be about to join a cluster, so both roles are checked.
     default_roles = () if session.settings.is_server_configured else ROLES
     purpose = replace(purpose, roles=frozenset(options.role or purpose.roles or default_roles))
     found = _machine_findings(purpose, cluster)

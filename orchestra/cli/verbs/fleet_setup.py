@@ -32,14 +32,14 @@ from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.findings.finding import abbreviate_names
 
 
-def load_fleet(session: Session, words: Sequence[str] = (), roles: Sequence[str] = ()) -> SavedFleet:
-    """Returns the saved fleet, merged with the hosts of the inventory file (-f) or of the arguments `words`.
+def load_fleet(session: Session, host_arguments: Sequence[str] = (), roles: Sequence[str] = ()) -> SavedFleet:
+    """Returns the saved fleet, merged with the hosts of the inventory file (-f) or of `host_arguments`.
 
     Each fleet has a context of the same name in the client configuration (like a kubeconfig). Unless the user
-    names a fleet, that of the current context is used. `roles` are the roles of the hosts in `words`.
+    names a fleet, that of the current context is used. The hosts in `host_arguments` get `roles`.
     """
     options = session.options
-    if options.filename and words:
+    if options.filename and host_arguments:
         raise UsageError("name the hosts in the file of -f or as arguments, not both")
     if options.timeout <= 0:
         raise UsageError("--timeout must be more than 0, such as 5m")
@@ -53,10 +53,11 @@ def load_fleet(session: Session, words: Sequence[str] = (), roles: Sequence[str]
                 "To take them, set orchestra_roles=agent for them, or put them into the group workers."
             )
     else:
-        hosts = parse_hosts(words) if words else ()
+        hosts = parse_hosts(host_arguments) if host_arguments else ()
         given = Inventory(name="", hosts=tuple(replace(host, roles=frozenset(roles)) for host in hosts))
-    # This loads the stored inventory, and merges the given hosts into it.
-    saved = SavedFleet(options.context, given, from_arguments=bool(words))
+    # This loads the stored inventory, and merges the given hosts into it. An inventory file replaces a host's
+    # stored flags. Arguments cannot specify flags, so with `from_arguments` the stored ones are kept.
+    saved = SavedFleet(options.context, given, from_arguments=bool(host_arguments))
     for host in given.hosts:
         _check_settings(host)
     return saved
@@ -87,7 +88,7 @@ async def connect_to_fleet(
     ask: Callable[[str], str] | None = None
     if piped_password:
         ask = use_piped_password
-    elif is_terminal(0):
+    elif is_terminal(descriptor=0):
         ask = prompt_for_password
     with saved.locked() if changes else nullcontext():
         async with SshPool(options.ssh_config, ask) as ssh:
@@ -112,21 +113,23 @@ async def backup_to_restore(session: Session) -> AsyncIterator[FleetRestore | No
     from orchestra.store.replication.backups.backup import check_backup, store_in_backup
 
     # The location is a file, a folder of backups (the newest is used), or an S3 URL (which is downloaded).
+    # `file` is the path of the backup on this computer.
     async with local_backup(session, text=location) as file:
         await in_daemon_thread(partial(check_backup, file))
-        # --key-file defaults to FILE.keys, but only if the location is itself a local file.
+        # If the location names the backup file itself, --key-file defaults to that path plus ".keys".
         key_file = (
             Path(options.key_file or f"{file}.keys") if options.key_file or file == Path(location) else None
         )
-        # `restored_keys` checks the key file against the backup's key-value data. It returns None for an
-        # "open" cluster, which has neither TLS nor authentication, and so no keys.
+        # `store_in_backup` gives access to the backup's key-value data, and `restored_keys` checks the key
+        # file against it. None means an "open" cluster: one without TLS and authentication, and so no keys.
         if restored_keys(store_in_backup(file), key_file) is None:
             raise OrchestraError(
                 f"{location}: is of an open cluster, and a fleet is secure: restore it by hand"
             )
         assert key_file is not None
-        # `held` is the number of volumes whose data the backup includes.
-        has_volumes = print_contents(session, file).volumes.held > 0
+        # This prints a summary of the backup. `held` counts the PersistentVolumes whose data it includes.
+        contents = print_contents(session, file)
+        has_volumes = contents.volumes.held > 0
         yield FleetRestore(file, key_file, has_volumes)
 
 
@@ -134,7 +137,7 @@ def _check_settings(host: InventoryHost) -> None:
     """Validates the flags that the inventory gives a host's master and agent. Raises: UsageError."""
     for role, settings, flags in (
         (MASTER, host.master, master_flags.FLAGS),
-        # `agent_flags` leaves out the node labels that a node agent may not set on its own Node.
+        # `agent_flags` is `host.agent` without the node labels that an agent may not set on its own Node.
         (AGENT, agent_flags(host), agent.FLAGS),
     ):
         where = f"the {role} of {host.target}"

@@ -1,7 +1,8 @@
 """Implements `orchestra up --watch FOLDER`, a development loop on a cluster that runs on this machine.
 
-Whenever a file in the folder is saved, it builds an image of the folder, pushes that to the cluster's
-registry, and updates a Deployment. It prints the pod's state and output, and the URL at which it answers.
+Whenever a file in the folder is saved, it builds a container image of the program in the folder, pushes that
+to the image registry that is built into Orchestra, and updates a Deployment. It prints the pod's state and
+output, and the program's URL.
 
 An `ImageTree` is a built image: its manifest with the config and the layers. A "version" of the program is
 the result of one build.
@@ -39,8 +40,8 @@ if TYPE_CHECKING:
 
 # Changes are collected until there has been none for this long, because an editor saves in several steps.
 _QUIET_MS: Final = 50
-# Matches the results of `unready_reason` that are normal while a pod starts, such as "waits for the
-# scheduler" and "is not started yet". They are not printed.
+# `unready_reason` says in words why a pod is not ready. This matches the texts that are normal while a pod
+# starts, such as "waits for the scheduler" and "is not started yet". They are not printed.
 _STARTING: Final = re.compile(r"ContainerCreating($|: pulling)|(scheduler|is not ready|yet)$")
 _NAMESPACE: Final = "default"
 
@@ -53,7 +54,7 @@ class WatchedApp(NamedTuple):
     name: str
     # Paths in the folder that are watched even if a build excludes such files by default, as it does .env.
     include: Sequence[str]
-    # The port on which it listens.
+    # The port on which it listens. Orchestra tells a container its first port in the variable $PORT.
     port: int
 
 
@@ -110,15 +111,16 @@ class WatchedFolder:
         self._outputs: dict[tuple[str, int], asyncio.Task[None]] = {}
 
     async def run(self, ingresses: LocalhostIngresses | None = None) -> None:
-        """Runs until it is cancelled. `ingresses` gives the program an Ingress at http://NAME.localhost.
+        """Runs until it is cancelled. With `ingresses`, it also creates an Ingress for http://NAME.localhost.
 
         Raises: OrchestraError if it cannot create the Service or watch the folder.
         """
         ports = [{"name": "http", "port": 80, "targetPort": "http"}]
         spec = {"type": "NodePort", "selector": {"app": self._name}, "ports": ports}
         service = await self._apply("v1", "Service", spec)
-        # The IP address of the cluster's first node.
-        host = self._cluster.address(next(iter(self._cluster.agents)))
+        # `agents` is keyed by the names of the cluster's nodes.
+        first_node = next(iter(self._cluster.agents))
+        host = self._cluster.address(first_node)
         self._address = f"http://{host}:{service.spec.ports[0].nodePort}"
         try:
             # The watch starts before the first build, so that no save is missed. All four run concurrently,
@@ -136,9 +138,9 @@ class WatchedFolder:
                 await asyncio.wait(self._outputs.values())
 
     async def _announce(self, ingresses: LocalhostIngresses | None, service: "core.Service") -> None:
-        """Prints the program's URL under localhost once it answers there. It never returns.
+        """Creates the Ingress for NAME.localhost, and prints its URL once that works. It never returns.
 
-        Until that has worked, it tries again each time that a pod is ready.
+        While it gets only warnings instead of a URL, it tries again each time that a pod is ready.
         """
         printed: list[str] = []
         while ingresses and all(line.startswith("warning") for line in printed):
@@ -191,16 +193,15 @@ class WatchedFolder:
         """Builds the folder's image, and deploys it unless it equals the one that runs."""
         # A workspace is the scratch folder and the cache of a build.
         with open_workspace(self._say) as workspace:
-            # `warnings` name the nodes that cannot run the image, as for lack of the right Python version.
-            image, command, _, _, warnings = await build_and_check(recipe, workspace)
-            pinned_image = f"{self._name}@{image.descriptor.digest}"
+            build = await build_and_check(recipe, workspace)
+            pinned_image = f"{self._name}@{build.image.descriptor.digest}"
             if pinned_image == self._image:
                 return
-            # The reference has no registry, and is NAME:latest.
-            sent = await shipper.send(image, Reference("", self._name, "latest"))
-        for warning in warnings:
+            sent = await shipper.send(build.image, Reference(host="", repository=self._name, tag="latest"))
+        # These warn about nodes that cannot run the image.
+        for warning in build.warnings:
             self._say(warning)
-        self._say(f"{self._name}: {sent}, starting `{shlex.join(command)}`")
+        self._say(f"{self._name}: {sent}, starting `{shlex.join(build.command)}`")
         port = {"name": "http", "containerPort": self._port}
         labels = {"app": self._name}
         pod = {

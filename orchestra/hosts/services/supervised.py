@@ -39,7 +39,7 @@ _STOP_MARGIN_SECONDS = 10.0
 class SupervisedService(SystemService):
     """A service on a machine with neither systemd nor OpenRC, which cron starts at boot.
 
-    A running supervisor is not upgraded: it keeps the code of the Orchestra release that has started it.
+    Upgrading Orchestra does not affect a running supervisor: it runs the old code until it is restarted.
     """
 
     def __init__(self, layout: ServiceLayout, timeouts: ChildTimeouts | None = None) -> None:
@@ -78,8 +78,8 @@ class SupervisedService(SystemService):
                 exits = 0
         self._wait_ready(exits, seconds)
 
-    def _wait_ready(self, exits: int, seconds: float) -> None:
-        """Waits until the child is ready. It fails once the state's count of exits exceeds `exits`.
+    def _wait_ready(self, exits_before: int, seconds: float) -> None:
+        """Waits until the child is ready, and fails if it exits first. `exits_before` is the count so far.
 
         The base class's `_start_error` builds an error that includes the last lines of the service's log.
         """
@@ -88,7 +88,7 @@ class SupervisedService(SystemService):
             state = self._state()
             if not state.supervisor:
                 raise OrchestraError(f"the {self.layout.role} was stopped before it was ready")
-            if state.exits > exits and not state.is_ready:
+            if state.exits > exits_before and not state.is_ready:
                 raise self._start_error("ended before it was ready")
             return state.is_ready
 
@@ -108,10 +108,10 @@ class SupervisedService(SystemService):
     def status(self) -> ServiceStatus:
         state = self._state()
         if state.is_ready:
-            restarts = f"restarts: {state.exits}" if state.exits else ""
-            orphaned = "" if state.supervisor else "but its supervisor is gone: restart it"
-            # The texts that are not empty are appended to the status as remarks.
-            return running_status(pid_of(state.child), state.status, restarts, orphaned)
+            restarts_remark = f"restarts: {state.exits}" if state.exits else ""
+            orphan_remark = "" if state.supervisor else "but its supervisor is gone: restart it"
+            return running_status(pid_of(state.child), state.status, restarts_remark, orphan_remark)
+        # `pid` is 0 for any service that is not ready.
         if state.child:
             return ServiceStatus(pid=0, text="starting")
         return ServiceStatus(pid=0, text="about to start again" if state.supervisor else "stopped")
@@ -145,7 +145,8 @@ class SupervisedService(SystemService):
 class OpenRcService(SupervisedService):
     """A service that OpenRC starts at boot.
 
-    OpenRC's supervise-daemon runs Orchestra's supervisor, which adds readiness, a watchdog and a bounded log.
+    OpenRC's supervise-daemon runs Orchestra's supervisor, which runs the child. Orchestra's supervisor is
+    still needed to track the child's readiness, to restart it if it hangs, and to limit the size of its log.
     """
 
     @property
@@ -172,8 +173,8 @@ class OpenRcService(SupervisedService):
 
     def _start_supervisor(self, program: str, seconds: float) -> None:
         run_command("rc-service", self.layout.name, "start")
-        # OpenRC discards the error of a program that is too broken to start a supervisor. Running the
-        # program directly brings that error to the user.
+        # If `program` cannot run at all, for example because an import fails, OpenRC shows no error. This
+        # harmless command then fails in the same way, and `run_command` raises an error that the user sees.
         run_command(program, "service", "supervise", "--help")
         if not wait_until(lambda: self._state().supervisor, seconds):
             raise self._start_error(f"has not been started by OpenRC after {seconds:g}s")

@@ -1,7 +1,6 @@
 """Writes the output of `describe` for a HorizontalPodAutoscaler, in kubectl's format.
 
-`strategies/horizontal_pod_autoscaler.py` calls it. The last argument of `out.line` and `out.field` is the
-level of indentation.
+`strategies/horizontal_pod_autoscaler.py` calls it. `level` is the depth to which a line is indented.
 """
 
 from typing import Any
@@ -23,7 +22,7 @@ def describe_autoscaler(out: Description, obj: v2.HorizontalPodAutoscaler) -> No
         # The type names the field that is set: ContainerResource is in `containerResource`.
         field = metric.type[:1].lower() + metric.type[1:]
         name, values = _metric_texts(metric.type, getattr(metric, field), getattr(observed, field).current)
-        out.field(name, values, 1)
+        out.field(name, values, level=1)
     out.field("Min replicas", spec.minReplicas if spec.HasField("minReplicas") else "<unset>")
     out.field("Max replicas", spec.maxReplicas)
     if spec.HasField("behavior"):
@@ -67,10 +66,10 @@ def _metric_texts(type_: str, source: Any, current: v2.MetricValueStatus) -> tup
 
 
 def _describe_scaling_rules(out: Description, title: str, rules: v2.HPAScalingRules) -> None:
-    out.line(f"{title}:", 1)
+    out.line(f"{title}:", level=1)
     if rules.HasField("stabilizationWindowSeconds"):
-        out.line(f"Stabilization Window: {rules.stabilizationWindowSeconds} seconds", 2)
-    out.line(f"Select Policy: {rules.selectPolicy}", 2)
-    out.line("Policies:", 2)
+        out.line(f"Stabilization Window: {rules.stabilizationWindowSeconds} seconds", level=2)
+    out.line(f"Select Policy: {rules.selectPolicy}", level=2)
+    out.line("Policies:", level=2)
     for each in rules.policies:
-        out.line(f"- Type: {each.type}\tValue: {each.value}\tPeriod: {each.periodSeconds} seconds", 3)
+        out.line(f"- Type: {each.type}\tValue: {each.value}\tPeriod: {each.periodSeconds} seconds", level=3)

@@ -1,7 +1,7 @@
 """The generic output of `describe`, which lists every field of a protobuf message.
 
-It is used for kinds that have no layout of their own, and for nested messages such as a volume's source. As
-in kubectl, field names become titles: `holderIdentity` is shown as `Holder Identity:`.
+It is used for kinds that have no hand-written `describe` function, and for nested messages such as a volume's
+source. As in kubectl, field names become titles: `holderIdentity` is shown as `Holder Identity:`.
 """
 
 import re
@@ -39,7 +39,8 @@ def describe_object(out: Description, obj: ApiObject) -> None:
     # Required fields that are unset are left out, instead of being shown with their zero values.
     body = to_json(obj, fill_required=False)
     metadata = {key: value for key, value in body.pop("metadata", {}).items() if key not in _OMITTED_METADATA}
-    for name, value in zip(("API Version", "Kind"), type_meta(type(obj)) or (), strict=False):
+    api_version_and_kind = type_meta(type(obj)) or ()
+    for name, value in zip(("API Version", "Kind"), api_version_and_kind, strict=False):
         out.field(name, value)
     describe_fields(out, {**body, "metadata": metadata}, schema_of(type(obj)))
 

@@ -1,4 +1,4 @@
-"""The API strategy for CSINode: its rules for writes, and how it is printed.
+"""Validates and prints CSINodes, like the REST strategy of this kind in kube-apiserver.
 
 A CSINode lists the CSI drivers that are installed on a node. The base class in `strategy.py` documents each
 attribute and hook of a strategy.
@@ -31,6 +31,7 @@ class CsiNodeStrategy(Strategy[storage.CSINode]):
         drivers = set[str]()
         # `with_paths` yields each item with its field path, such as "spec.drivers[0]".
         for path, driver in with_paths("spec.drivers", obj.spec.drivers):
+            # This reports an empty name, or one that the validator `names.driver_name` rejects.
             errors.check_required(f"{path}.name", driver.name, names.driver_name)
             # `unique` reports a value that is in the set already, and adds it. `check_not_empty` reports an
             # empty value, and returns whether the value is set.
@@ -53,7 +54,8 @@ class CsiNodeStrategy(Strategy[storage.CSINode]):
 
         before = {driver.name: driver for driver in old.spec.drivers}
         for driver in new.spec.drivers:
-            # Unlike `==`, `same` compares as Kubernetes does, which may treat a zero value as unset.
+            # Unlike `==`, `same` treats an unset field and its zero value as equal if Kubernetes' Go type
+            # cannot tell them apart.
             if not same(driver, before.get(driver.name, driver)):
                 errors.immutable("spec.drivers", driver)
 

@@ -3,8 +3,8 @@
 The scheduler and the binder (the controller that binds claims to volumes) must agree, so both use these
 functions. So does admission, to assign the default StorageClass.
 
-`volumes.names_class` is whether a claim specifies a StorageClass, even the name "". `volumes.PROVISIONER` is
-the name of Orchestra's built-in provisioner.
+`volumes.names_class(claim)` is true if the claim specifies a StorageClass. `storageClassName: ""` counts,
+since it asks for a volume without a class. Orchestra has a built-in provisioner, named `volumes.PROVISIONER`.
 """
 
 from collections.abc import Iterable, Mapping
@@ -29,8 +29,8 @@ def claim_key(claim: storage.PersistentVolumeClaim) -> str:
 def claim_keys(pod: core.Pod) -> list[str]:
     """Returns the keys of the claims that a pod uses.
 
-    The list is empty for a mirror pod, which `mirrored_hash` detects. A node creates its mirror pods itself,
-    and could otherwise gain access to any claim by naming it in such a pod.
+    The list is empty for a mirror pod (the API object of a static pod), for which `mirrored_hash` is not "".
+    A node creates its mirror pods itself, and could otherwise gain access to any claim by naming it in one.
     """
     return [f"{pod.metadata.namespace}/{name}" for name in volumes.claim_names(pod) if not mirrored_hash(pod)]
 
@@ -85,7 +85,7 @@ def mismatch(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVol
         return f"belongs to the claim {reference.namespace}/{reference.name}"
     if reference.uid not in ("", claim.metadata.uid):
         return "has the data of an earlier claim: remove its spec.claimRef.uid to use that"
-    # The annotation ERASE tells the nodes to erase the volume's data.
+    # ERASE is an annotation of Orchestra's own, which tells the nodes to erase the volume's data.
     if volume.metadata.HasField("deletionTimestamp") or volumes.ERASE in volume.metadata.annotations:
         return "is being deleted"
     # The classes may differ if the volume names the claim, or if the claim names a volume but no class.

@@ -1,12 +1,12 @@
 """The client for servers that extend the API: admission webhooks, conversion webhooks and aggregated servers.
 
 This module does no network I/O itself. A master (a control plane server) attaches an `ExtensionTransport`
-from `api/requests/outbound`, which resolves a Service to its pods and reaches them through the agents
-(Orchestra's kubelets) of their nodes.
+from `api/requests/outbound`, which resolves a Service to its pods and tunnels the connection through the
+agent (Orchestra's kubelet) on the pod's node. Agents are connected to the elected leader among the masters.
 
 Orchestra can scale an idle workload to zero, and starts it again when a request arrives. Such a workload is
-"asleep". Periodic background calls, such as availability checks, are marked as "routine" so that they do not
-count as requests.
+"asleep". Periodic background calls, such as availability checks, are marked as "routine", so that they
+neither wake a workload nor keep it awake.
 """
 
 import asyncio
@@ -75,7 +75,7 @@ class FailureCause(Enum):
     NO_ENDPOINTS = auto()
     # The Service's workload is scaled to zero, and a routine call does not wake it.
     ASLEEP = auto()
-    # The agent of the pod's node is not connected to the leading master, or no master has been elected.
+    # The agent of the pod's node is not connected to the leader, or there is no leader.
     NO_AGENT = auto()
     # The name does not resolve, nothing listens, or the connection has ended early.
     REFUSED = auto()
@@ -163,8 +163,8 @@ class ExtensionClient:
     ) -> bytes:
         """Sends JSON to a webhook, and returns the body of a successful response.
 
-        `config` is the WebhookClientConfig of an admission webhook or of a conversion. The call ends within
-        `seconds`. Raises: RemoteError, whose text Kubernetes puts after `failed to call webhook: `.
+        `config` belongs to an admission webhook or a CRD's conversion webhook. The call ends within
+        `seconds`. Raises: RemoteError.
         """
         server, path = webhook_server(config)
         target = f"{path}?timeout={math.ceil(seconds)}s"
@@ -185,8 +185,8 @@ class ExtensionClient:
         limit: int = RESPONSE_BYTES_MAX,
     ) -> ExtensionResponse:
         """Calls `ExtensionTransport.send`, and adds the method and the URL to its errors."""
-        # Give up this request's seat in API Priority and Fairness, because the other server may hang, or may
-        # call the API itself. The context variable holds the flow control state of the current API request.
+        # The current API request gives up its seat in API Priority and Fairness, because the other server may
+        # hang, or may call the API itself. Its "flow account" is the object that holds that seat.
         CURRENT_FLOW_ACCOUNT.get().release_seat()
         try:
             return await self._require_transport().send(
@@ -233,9 +233,8 @@ def webhook_server(config: "WebhookClientConfig") -> tuple[ExtensionServer, str]
     try:
         url = urlsplit(config.url)
         host = (url.hostname or "").encode("idna").decode()
-        return ExtensionServer(host, url.port or 443, None, config.caBundle), quote(
-            url.path or "/", _SAFE_PATH_CHARACTERS
-        )
+        server = ExtensionServer(host, url.port or 443, service=None, ca_bundle=config.caBundle)
+        return server, quote(url.path or "/", _SAFE_PATH_CHARACTERS)
     except ValueError as error:
         raise RemoteError(FailureCause.REFUSED, f"unparsable URL: {error}") from None
 

@@ -19,15 +19,15 @@ _FAST_TIMEOUT_TICKS_MIN = 3
 def restart_election_timer(state: RaftState) -> None:
     """Starts a new random election timeout (paper §5.2).
 
-    After the connection from the leader broke, the next few elections are "fast elections" with a short
-    timeout. The first may well fail, because votes are split or other members have not noticed the loss yet.
-    The random part of that short timeout grows with each call of this function, up to its normal size.
+    Orchestra adds two things to Raft, for a follower whose network connection with the leader breaks. The
+    follower starts one "early election", without waiting for its timeout. That may fail, because votes are
+    split or other members have not noticed the loss yet. So the next few attempts are "fast elections", with
+    a short timeout. The random part of that timeout grows with each call, up to its normal size.
     """
     ticks = state.settings.election_ticks
     state.election_elapsed = 0
     state.election_timeout = ticks + state.rng.randrange(ticks)
-    # A follower whose connection from the leader breaks schedules an "early election", so that it need not
-    # wait for its timeout. This cancels it.
+    # Cancel the countdown to an early election, if there is one.
     state.early_election_ticks = 0
     if state.fast_elections_left:
         state.fast_timeouts_started += 1
@@ -43,14 +43,14 @@ def _reset(state: RaftState, term: int, leader: int) -> None:
         state.term = term
         # A new vote for each term (paper §5.2).
         state.vote = NO_NODE
-        # The index up to which this log is known to match the leader's. A new term has another leader.
+        # `received` is the index up to which this member's log is known to match that of the term's leader.
         state.received = 0
     if state.is_leader or state.leader != leader:
         # Pending linearizable reads (ReadIndex requests) fail, and their callers retry them.
         abandon_reads(state)
     state.leader = leader
     state.votes = {}
-    # The real votes (not pre-votes) on this member's candidacy. `become_pre_candidate` preserves them.
+    # Like `votes`, but a new pre-vote does not discard it: see `become_pre_candidate`.
     state.candidacy_votes = {}
     state.followers = {}
     # Members that were removed from the group, but may not know it yet.
@@ -78,7 +78,8 @@ def become_follower(state: RaftState, term: int, leader: int, *, keep_timer: boo
 
 def become_pre_candidate(state: RaftState) -> None:
     """Starts a pre-vote: term and vote do not change (thesis §9.6)."""
-    # Votes from this member's timed-out candidacy in the same term may still arrive and elect it.
+    # If this member was a candidate and its election timed out, the term is still that election's. Late
+    # votes can then still make it the leader, so those that it has received are kept.
     candidacy_votes = state.candidacy_votes
     _reset(state, state.term, NO_NODE)
     state.candidacy_votes = candidacy_votes

@@ -1,8 +1,9 @@
 """Assigns each Service a loopback address and ports, for nodes on which cluster IPs do not work.
 
 On a node without a pod network, pods share the machine's network and have no IP addresses of their own. The
-userspace proxy of the agent (the node's daemon) then serves each Service at an address in 127.<block>.0.0/16.
-`block` is a number that differs between the agents of one machine. `services.py` calls this module.
+node agent (Orchestra's kubelet and kube-proxy) then runs a userspace proxy, which serves each Service at an
+address in 127.<block>.0.0/16. Several agents can run on one machine, so each has a different number as its
+`block`. `services.py` calls this module.
 
 While the proxy listens on a port, even at a single loopback address, no other program can bind that port at
 0.0.0.0. So the proxy uses the Service's own port, the one in its spec, only if no other program needs it.
@@ -29,8 +30,8 @@ from orchestra_agent.node.address import is_assigned
 
 # The most ports that one agent serves at loopback addresses, over all Services.
 PORTS_MAX: Final = 512
-# Substitute ports lie below the default range from which the agent picks free ports for containers that share
-# the node's network (`PORT_RANGE_DEFAULT`). Port 80 becomes 18080.
+# Substitute ports lie below `PORT_RANGE_DEFAULT`, from which the agent allocates ports to containers, so that
+# the two do not collide. Port 80 becomes 18080.
 _SUBSTITUTES: Final = range(18_000, 20_000)
 
 
@@ -58,10 +59,10 @@ class LoopbackPlan:
 
     # The loopback address.
     host: str
-    # For each port of the Service, where clients are told to connect: its substitute if it has one.
+    # The place that clients should use for each port of the Service. It has the substitute, if there is one.
     advertised: list[tuple[ProxyPort, core.ServicePort]] = field(default_factory=list)
-    # Where the proxy listens. It does not listen on the Service's own port while the Service has no endpoint,
-    # or if a pod listens on that port or is about to. That port may still be in `advertised`.
+    # The places at which the proxy listens. A Service's own port can be advertised and yet be missing here,
+    # because the proxy leaves it to a pod of this machine that uses it or may need it.
     listening: list[tuple[ProxyPort, core.ServicePort]] = field(default_factory=list)
     # A copy of `Assignment.ceded`.
     ceded: dict[str, str] = field(default_factory=dict)
@@ -131,7 +132,8 @@ class LoopbackAddresses:
             if error == errno.EACCES:
                 assignment.ceded[name] = "only root may listen on it"
             elif (service.metadata.namespace, service.metadata.name) == KUBERNETES_SERVICE:
-                # This Service always exists, so its port 443 would otherwise be blocked on all such nodes.
+                # The Service `kubernetes` exists in every cluster. If the proxy listened on its port 443, no
+                # web server on this machine could ever bind 0.0.0.0:443.
                 assignment.ceded[name] = "the machine's web server may need it"
             elif pod_hosts:
                 # The Service's own pods use the port. A pod that listens at 0.0.0.0 also answers at the
@@ -144,14 +146,14 @@ class LoopbackAddresses:
                     taken = {*assignment.substitutes.values(), *(each.port for each in ports.values())}
                     assignment.substitutes[name] = self._choose_substitute(own, taken)
             # Until there is an endpoint, it is unknown whether the Service's own pods need the port, so the
-            # proxy does not take it. But if the Service's workload is scaled to zero when idle
-            # (`service_may_sleep`), the proxy must listen: an incoming connection is what starts the pods.
+            # proxy does not take it. But Orchestra can scale an idle workload to zero, and start it at the
+            # next connection. For such a workload (`service_may_sleep`), the proxy must listen to notice it.
             elif error != errno.EADDRINUSE and (
                 any(each.endpoints for each in slices) or service_may_sleep(slices)
             ):
                 pod_hosts |= {place.host for place in awaited if is_same_port(place, own)}
-                # Leave the port free until a pod that needs it has bound it. `bind_error` tries to bind it,
-                # and returns the errno or 0.
+                # `pod_hosts` are the addresses at which pods need this port. The proxy waits until one is in
+                # use, or it might keep the pod from binding. `bind_error` is a trial bind's errno, or 0.
                 bind_errors = {bind_error(host, own.port, own.protocol) for host in pod_hosts}
                 if pod_hosts and errno.EADDRINUSE not in bind_errors:
                     plan.waits_for_pod = True
@@ -230,5 +232,5 @@ def _local_endpoints_on(place: ProxyPort, slices: Collection[discovery.EndpointS
         for endpoint in slice_.endpoints
         for host in endpoint.addresses[:1]
     }
-    # `is_assigned` tells whether an IP address belongs to this machine.
+    # `is_assigned` tells whether an IP address is one of this machine's own.
     return set(filter(is_assigned, hosts))

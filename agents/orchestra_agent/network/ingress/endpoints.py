@@ -33,9 +33,9 @@ class NodeRoutingFacts:
     address: str
     # The address ranges of the node's pod network, or None if its pods share the node's network.
     layout: NetworkLayout | None = None
-    # The names of the nodes that do not answer.
+    # The names of the nodes that do not answer this node's test packets.
     unreachable_nodes: frozenset[str] = frozenset()
-    # The addresses and pod CIDRs of the cluster's nodes, for `detours`. Empty if this node has a pod network.
+    # The addresses and pod CIDRs of the cluster's nodes. It is filled only if `layout` is None.
     nodes: tuple[wire.NodeNetwork, ...] = ()
     # The cluster's DNS domain.
     domain: str = "cluster.local"
@@ -55,7 +55,10 @@ class NodeRoutingFacts:
 
     @cached_property
     def detours(self) -> NodePortDetours:
-        """Without a pod network, this replaces a pod on another node by the Service's node port there."""
+        """Replaces endpoints that this node cannot reach because it has no pod network.
+
+        In place of a pod on another node, the proxy gets that node's address and the Service's node port.
+        """
         return NodePortDetours(self.nodes, self.node)
 
 
@@ -84,8 +87,8 @@ def endpoints(
     on_loopback = ip_address(node_facts.address).is_loopback
     for version in node_facts.versions:
         slices = [each for each in catalog.slices(key) if each.addressType == f"IPv{version}"]
-        # `offline` means that the objects were loaded from this node's disk, so readiness may be outdated. A
-        # port without ready endpoints then uses the unready ones.
+        # `offline` means that the catalog was loaded from this node's disk, and not from the control plane.
+        # Readiness may then be outdated, so a port without ready endpoints uses the unready ones.
         listed = endpoints_of(port, slices, node_facts.node, zone=zone, offline=catalog.offline)
         # `routable_endpoints` drops other IP versions, and link-local, multicast and unspecified addresses.
         # It keeps loopback addresses only if the node's own address is one.
@@ -122,8 +125,8 @@ def _find_tcp_port(catalog: ServiceCatalog, key: ServiceKey, number: int) -> cor
 def _external_endpoints(service: core.Service, port: int) -> frozenset[Address]:
     """Returns the single endpoint of an ExternalName Service, whose host is a DNS name or an IP address.
 
-    An IP address must be IPv4, and is rejected if only the node can reach it, as with loopback. HAProxy
-    resolves a name itself, and also rejects such node-local addresses in the result.
+    The result is empty for an IPv6 address, and for a loopback, link-local, multicast or unspecified address.
+    A DNS name is not checked here, because HAProxy resolves it.
     """
     name = service.spec.externalName.removesuffix(".")
     port = next((each.targetPort.intVal for each in service.spec.ports if each.port == port), 0) or port
@@ -140,8 +143,8 @@ class EndpointCache:
     def __init__(self, catalog: ServiceCatalog) -> None:
         self._catalog = catalog
         self._node_facts: NodeRoutingFacts | None = None
-        # The endpoints by Service and port. An ExternalName that points to another Service has an empty
-        # entry, so that `forget` reports its change too.
+        # The endpoints by Service and port. If ExternalName Service A points to Service B, the endpoints are
+        # cached under B. A still gets an empty dictionary, so that `forget(A)` returns True.
         self._known: dict[ServiceKey, dict[int, frozenset[Address]]] = {}
 
     def forget(self, key: ServiceKey) -> bool:

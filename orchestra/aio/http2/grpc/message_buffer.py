@@ -31,8 +31,7 @@ UNREAD_BYTES_MAX: Final = 1 << 18
 _UNLIMITED: Final = 1 << 62
 # What each unread message counts in addition to its bytes, so that a stream of empty messages is bounded too.
 _MESSAGE_OVERHEAD_BYTES: Final = 64
-# A call that buffers no more than this is not counted against the memory budget. Even many such calls are
-# small.
+# A call that buffers at most this many bytes is not counted against the memory budget.
 _UNCOUNTED_BYTES: Final = 4096
 
 
@@ -89,9 +88,10 @@ class MessageBuffer:
         self._messages_left = 1 if single else _UNLIMITED
         # The beginning of an incomplete message, including its prefix.
         self._partial_message: bytes | bytearray = b""
-        # The size that completes that message, or only its prefix while its length is unknown.
+        # The length that `_partial_message` will have when complete, or PREFIX_BYTES while that is unknown.
         self._needed_bytes = PREFIX_BYTES
-        # The size of the complete messages that still count as buffered, including their overhead.
+        # The size of the messages in `_messages`, plus their overhead. With `single`, `take` does not reduce
+        # it.
         self._unread_bytes = 0
         # Received bytes that have not been returned to the peer's window, because too much is unread.
         self._withheld_bytes = 0
@@ -145,7 +145,7 @@ class MessageBuffer:
         self._messages_left -= 1
 
     def _check(self, flag: int, length: int) -> None:
-        """Validates a message that is compressed, too large, or one too many. Raises: BadMessage."""
+        """Raises BadMessage, unless the message is within the limits and is validly marked as compressed."""
         if length > self._bytes_max:
             raise too_large(length, self._bytes_max)
         if not self._messages_left:

@@ -1,4 +1,4 @@
-"""gRPC's status codes, their mapping from HTTP/2 errors, and the encoding of a status's message."""
+"""gRPC's status codes, their mapping from HTTP/2 errors, and the encoding of the `grpc-message` header."""
 
 import re
 from collections.abc import Mapping
@@ -46,7 +46,7 @@ BY_HTTP_STATUS: Final[Mapping[bytes, Code]] = {
     b"504": Code.UNAVAILABLE,
 }
 
-# The status that a client reports for a stream that was reset. All other error codes mean INTERNAL.
+# The status that a client reports for the error code of a RST_STREAM frame. All other codes mean INTERNAL.
 BY_RESET: Final[Mapping[ErrorCode, Code]] = {
     ErrorCode.REFUSED_STREAM: Code.UNAVAILABLE,
     ErrorCode.CANCEL: Code.CANCELLED,

@@ -1,9 +1,11 @@
-"""Sends every agent the cluster's address ranges, and each node's address and pod ranges.
+"""Sends every node agent the cluster's address ranges, and each node's address and pod ranges.
 
-An agent needs them to route traffic to the pods of other nodes. `dispatcher.ObjectFeed` owns this feed. The
-updates go through `Rounds`, which keeps the latest update of each object in its `table` and sends it to all
-agents, in rate-limited rounds in a large cluster. In the protobuf messages, an update is called an `Order`. A
-session is an agent's stream to this master, and its `outbox` queues the updates for that agent alone.
+An agent (Orchestra's kubelet) needs them to route traffic to the pods of other nodes. This feed runs in a
+master (a control plane server), as part of `dispatcher.ObjectFeed`.
+
+`Rounds` keeps the latest update of each object in its `table`, and broadcasts the changes to all agents in
+rate-limited batches. A session is one agent's stream to this master, and its `outbox` queues updates for that
+agent alone. In the protobuf messages, an update is called an `Order`.
 """
 
 from collections.abc import Callable, Hashable
@@ -57,10 +59,10 @@ def _network_of(node: core.Node, why_no_cidrs: str = "") -> agent.OrderedObject:
         vxlan=labels.get(NETWORK_LABEL) == VXLAN,
         zone=labels.get(ZONE_LABEL, ""),
         why_no_cidrs=why_no_cidrs,
-        # If this is true, other nodes treat an unanswered test packet as a network fault.
+        # Despite its name, this field means that an unanswered test packet to the node is a network fault.
         is_awake=answers_probes(node),
-        # A node has IDS_LABEL only if its agent does not run as root. There, a userspace program receives the
-        # VXLAN packets instead of the kernel.
+        # Only an agent that does not run as root sets IDS_LABEL, whose value does not matter here. On its
+        # node, a userspace program receives the VXLAN packets instead of the kernel.
         is_rootless=IDS_LABEL in labels and labels.get(NETWORK_LABEL) == VXLAN,
         # Load balancers should send no new connections to a node that is about to be deleted.
         is_leaving=node.metadata.HasField("deletionTimestamp")
@@ -87,7 +89,7 @@ class NetworkFeed:
         return [self._cidrs.subscribe(self._cidr_changed), self._nodes.subscribe(self._node_changed)]
 
     def snapshot(self, node: str) -> dict[Hashable, bytes]:
-        """Returns the node's own network for a newly connected agent, if it has one."""
+        """Returns the update about its own node for a newly connected agent, if the node has pod CIDRs."""
         update = self._rounds.table.latest_update(_key(node))
         return {_key(node): update} if update else {}
 
@@ -115,13 +117,11 @@ class NetworkFeed:
                 # The addresses for Services of type LoadBalancer.
                 load_balancer_pool=ranges.pool,
             )
-            # An agent that reconnects is normally sent only the objects that have changed. ALWAYS_NEW, in
-            # place of a resourceVersion, makes it get this update every time.
-            # The last argument orders the delivery. It is the namespace whose pods must not be sent to an
-            # agent ahead of this update, and ALL_PODS stands for all namespaces.
-            self._rounds.put(
-                _CLUSTER, _encode_update(agent.OrderedObject(cluster_network=network)), ALWAYS_NEW, ALL_PODS
-            )
+            update = _encode_update(agent.OrderedObject(cluster_network=network))
+            # An agent that reconnects is normally sent only the objects with a newer revision. ALWAYS_NEW
+            # makes it get this update every time. With `precedes=ALL_PODS`, an agent gets this update before
+            # any pod that is sent to it later.
+            self._rounds.put(_CLUSTER, update, revision=ALWAYS_NEW, precedes=ALL_PODS)
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         # `latest` returns `new`, or `old` if the Node was deleted.

@@ -1,13 +1,13 @@
 """The StatefulSet controller, which runs pods with stable names and PersistentVolumeClaims ("claims").
 
 `plans/stateful_sets.py` decides which pods to create and delete, and returns that as `PodActions`. Its
-`create` has the new pods, `delete` the unfinished pods to stop, `remove` the finished pods to delete, and
-`ownership.owned` all pods that belong to the set. This module performs those actions, creates the claims and
-ControllerRevisions that the pods need, and writes the status. `OwnWrites` tracks the controller's writes, so
-that it can wait until its caches show them.
+`create` has the new pods, `delete` the active pods to delete gracefully, `remove` the Failed or Succeeded
+pods to delete, and `ownership.owned` all pods that belong to the set. This module performs those actions,
+creates the claims and ControllerRevisions that the pods need, and writes the status. `OwnWrites` tracks the
+controller's writes, so that it can wait until its caches show them.
 
-If pods keep ending soon after their creation, `PodBackoff` delays their replacements. The delayed
-replacements are called *held*.
+Unlike in Kubernetes, if a set's pods keep ending soon after their creation, `PodBackoff` delays their
+replacements.
 """
 
 from dataclasses import replace
@@ -68,7 +68,8 @@ class StatefulSetReconciler:
         self._control = PodControl(context, self._dependents, self._writes, self._backoff, recorder)
         self._history = RevisionHistory(context, STATEFUL_SET, self.queue, self._writes)
         self._claims = StatefulSetClaims(context, self.queue, self._writes, recorder)
-        # With NO_PART the handler is called only when a pod is added or removed, not when it changes.
+        # `parts` selects the parts of a pod whose changes call the handler. With NO_PART, only the addition
+        # or removal of a pod does.
         self._pods.subscribe(self._pod_changed, parts=NO_PART)
         nodes = context.informers.of(NODE)
         self.informers = (self._sets, self._pods, self._history.cache, nodes, *self._claims.informers)
@@ -78,7 +79,7 @@ class StatefulSetReconciler:
         return [key_of(owner) for owner in self._sets.list()]
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        """Queues the StatefulSet that may wait for a deleted pod's name, even if the pod was not its own."""
+        """When a pod such as `db-0` is gone, queues the set `db`, which can now create a pod of that name."""
         if old is not None and new is None:
             key = old.metadata.namespace, split_ordinal(old.metadata.name)[0]
             if self._sets.get(*key) is not None:
@@ -92,13 +93,14 @@ class StatefulSetReconciler:
             return DONE
         # The set's ControllerRevisions, after making sure that the newest has the current template.
         history = await self._history.ensure(owner)
+        delayed_replacements = self._backoff.state_of(owner).held
         observed = StatefulSetObserved(
-            owner, self._dependents.owned_or_adoptable(owner), history, self._backoff.state_of(owner).held
+            owner, self._dependents.owned_or_adoptable(owner), history, delayed_replacements
         )
         plan = stateful_sets.plan(observed, self._clock.wall_ns())
         actions, name_conflict = self._without_blocked_pods(owner, plan.actions)
-        # Under the OrderedReady policy, `plan.waiting` has the ordinals of the existing pods that wait for an
-        # earlier pod to become available. Their claims get no new owner that would have them deleted sooner.
+        # This sets the claims' ownerReferences. `plan.waiting` has the ordinals of the pods that OrderedReady
+        # holds up behind an unavailable pod. It keeps a scale-down from deleting their claims too early.
         await self._claims.apply_retention_policy(owner, actions, plan.waiting)
         changes = await self._apply(owner, actions)
         # The status counts the pods as they are after these changes, which the cache does not show yet.
@@ -152,10 +154,10 @@ class StatefulSetReconciler:
 
         async def prepare(pod: core.Pod) -> None:
             await self._claims.create(owner, pod)
-            # `fence` annotates the pod so that it is not replaced while it may still run on an unreachable
-            # node. If its data is on one node only, that node must report that the pod has stopped. Any other
-            # pod is killed by its node after a time without contact to the control plane, and can be replaced
-            # once that time has passed.
+            # Orchestra replaces the pods of an unreachable node, but two pods of one name must never run at
+            # once. `fence` annotates the pod with how to ensure that. A pod with local data is replaced only
+            # after its node reports that it has stopped. Any other pod is killed by its node after a timeout
+            # without contact to the control plane, and is replaced after that.
             fence(pod, has_local_data=self._claims.is_tied_to_node(owner, pod))
             create.append(pod)
 
@@ -181,7 +183,7 @@ class StatefulSetReconciler:
             is_delete = actions.delete and not actions.create
             return ReplicaFailure("FailedDelete" if is_delete else "FailedCreate", str(error))
         state = self._backoff.state_of(owner)
-        # `round` is nonzero once the back-off has delayed a replacement. `cause` says why the last pod ended.
+        # `round` counts the back-off's delays so far, and `cause` says why the last pod ended.
         if state.round and sum(map(is_ready, actions.ownership.owned)) < owner.spec.replicas:
             return ReplicaFailure(backoff.REASON, backoff.message_of(state.cause))
         return None

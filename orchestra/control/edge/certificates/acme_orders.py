@@ -1,9 +1,9 @@
 """Orders TLS certificates from an ACME server (the "authority"), such as Let's Encrypt.
 
-It runs on the leader, the master that runs the controllers. `issuer.py` calls `AcmeOrders.attempt` when
-`plan.py` has decided that a Secret needs an order. The Secret's `WantedCertificate` has the hosts, the URL of
-the ACME directory (`issuer`), and the certificate that the Secret has now (`current`). A `SecretKey` is the
-Secret's namespace and name.
+It runs on the leader, the control plane server ("master") that runs the controllers. `issuer.py` calls
+`AcmeOrders.attempt` when `plan.py` has decided that a Secret needs an order. The Secret's `WantedCertificate`
+has the hosts, the URL of the ACME directory (`issuer`), and the certificate that the Secret has now
+(`current`). A `SecretKey` is the Secret's namespace and name.
 
 Every step is first recorded in a `RecordStore`, so a new leader can resume the order and keeps to the
 authority's rate limits. The functions `plan.record_*` and `plan.end_waits` only compute changes, which
@@ -95,8 +95,8 @@ class SecretReconciler(Protocol):
 class AcmeOrders:
     """Runs the orders at one ACME server.
 
-    edge: the leader's table of HTTP routes, through which the nodes' ingress proxies answer the HTTP-01
-        challenges.
+    edge: holds the HTTP routes of the nodes' ingress proxies. An order temporarily adds routes to it that
+        answer its HTTP-01 challenges.
     """
 
     def __init__(
@@ -140,8 +140,8 @@ class AcmeOrders:
         wanted = self._secrets.wanted.get(key)
         if wanted is None:
             return None
-        hosts = plan.plan_order(wanted, self.records, self.records.now()).order
-        return (wanted, hosts) if hosts else None
+        hosts_to_order = plan.plan_order(wanted, self.records, self.records.now()).order
+        return (wanted, hosts_to_order) if hosts_to_order else None
 
     async def attempt(self, key: SecretKey) -> None:
         """Waits for a free slot, and then runs an order if one is still due. Raises: ApiError."""
@@ -214,8 +214,8 @@ class AcmeOrders:
             encrypted_key = base64.b64encode(wrap(new_key(), public_key_of(account))).decode()
             await records.write(plan.record_order_start(wanted, hosts, encrypted_key, records, records.now()))
         else:
-            # Resume the recorded order, and extend the record's life. The write raises if this master is no
-            # longer the leader, which keeps a former leader from working on the order.
+            # Resume the recorded order, and postpone the record's expiry. All writes of records fail once
+            # this master is no longer the leader, so a former leader stops here.
             await records.write({order_key: replace(records[order_key], keep=records.now() + WEEK)})
         try:
             private_key = _decrypt_key(records[order_key].key, account)
@@ -228,7 +228,8 @@ class AcmeOrders:
                 self._edge, secret_key, await call("challenges", url=records[order_key].text, hosts=hosts)
             ):
                 await call("validate")
-            # Raises if this master no longer leads. Only the current leader may have the certificate issued.
+            # The store's "guards" are the precondition that this master is still the leader. Check it, since
+            # "finish" finalizes the order, which makes the authority issue the certificate.
             await self._objects.check_guards()
             chain = (await call("finish", key=private_key.decode(), hosts=hosts)).encode()
         except AcmeError as error:
@@ -269,8 +270,8 @@ class AcmeOrders:
         if error.is_over:
             await records.write(plan.record_order_failure(wanted, failed, records, records.now()))
         elif records.now() > records[wanted.order_key].since + DAY:
-            # The order is given up after a day. It still counts in our tally of the authority's rate limits,
-            # because the authority may have issued a certificate.
+            # Give up the order after a day. The records that count orders against the authority's rate limits
+            # stay as they are, because the authority may have issued a certificate.
             await records.write({wanted.order_key: None})
         if not failed:
             why = (
@@ -311,18 +312,18 @@ class AcmeOrders:
         self._window_fetch_times |= dict.fromkeys((each.id for each in certificates), at)
 
     async def poll_renewal_windows(self) -> None:
-        """Keeps the recorded renewal times up to date, also when the local clock drifts. Never returns."""
+        """Periodically fetches the renewal windows, and records when to renew. Never returns."""
         while True:
             await asyncio.sleep(_POLL_SECONDS)
             now = asyncio.get_running_loop().time()
             records = self.records
             wanted = self._secrets.wanted
-            issued_here = {
+            from_this_authority = {
                 key: it.current for key, it in wanted.items() if it.current and it.current.issuer == it.issuer
             }
             self._window_fetch_times = {
                 certificate.id: self._window_fetch_times.get(certificate.id, now)
-                for certificate in issued_here.values()
+                for certificate in from_this_authority.values()
             }
             if min(self._window_fetch_times.values(), default=now + 1) > now:
                 continue
@@ -330,7 +331,7 @@ class AcmeOrders:
                 continue
             due = [
                 (key, certificate)
-                for key, certificate in issued_here.items()
+                for key, certificate in from_this_authority.items()
                 if self._window_fetch_times[certificate.id] <= now
             ]
             del due[_WINDOWS_AT_ONCE:]
@@ -342,7 +343,7 @@ class AcmeOrders:
                             self._secrets.enqueue(key)
             except AcmeError as error:
                 log.info("cannot ask the authority for the times of renewal", why=error)
-                self._schedule_window_fetch(issued_here.values(), max(error.retry_after, HOUR))
+                self._schedule_window_fetch(from_this_authority.values(), max(error.retry_after, HOUR))
 
     async def poll_addresses(self) -> None:
         """Ends a host's back-off when it gets a new address, which often fixes the failure. Never returns."""
@@ -365,4 +366,5 @@ def _decrypt_key(encrypted_key: str, account: bytes) -> bytes:
     try:
         return unwrap(base64.b64decode(encrypted_key), account)
     except BadRequest:
+        # The account's key has been replaced since the order began. "It" is the order.
         raise AcmeError("it belongs to an earlier account", is_over=True) from None

@@ -2,9 +2,9 @@
 
 Source: Kubernetes' ValidateSecurityContext and ValidatePodSecurityContext.
 
-`FieldErrors` collects the violations. One that is added through `errors.lenient` breaks a rule that earlier
-releases of Orchestra did not enforce. It rejects a write through Kubernetes' REST API. A write through
-Orchestra's own gRPC API succeeds with a warning, so that existing manifests keep working.
+`FieldErrors` collects the violations. `errors.lenient` is for rules that earlier releases of Orchestra did
+not enforce. A write that breaks such a rule is rejected by the Kubernetes-compatible REST API. But
+Orchestra's own gRPC API accepts it with a warning, so that existing manifests keep working.
 """
 
 from orchestra.objects import names
@@ -60,7 +60,8 @@ def validate_container_security(
     if context.privileged:
         detail = "cannot set `allowPrivilegeEscalation` to false and `privileged` to true"
         errors.invalid(path, value=False, detail=detail)
-    # Kubernetes rejects only this spelling, not SYS_ADMIN, and Helm charts rely on that.
+    # Kubernetes rejects "CAP_SYS_ADMIN" here, but accepts the usual spelling "SYS_ADMIN". Rejecting both
+    # would break Helm charts that work on Kubernetes.
     if "CAP_SYS_ADMIN" in context.capabilities.add:
         detail = "cannot set `allowPrivilegeEscalation` to false and `capabilities.Add` CAP_SYS_ADMIN"
         errors.invalid(path, value=False, detail=detail)

@@ -2,9 +2,11 @@
 
 `watch_cache.py` groups the watchers that have equal filters, and stores each group here. A group is indexed
 by its namespace and by one "term": a name, a node or a label that an object must have to match the filter.
-The index only finds candidates, to which the caller still applies the whole filter. A filter's `scope` is its
-namespace, or "" for all. Its `exact(path)` is the one value that its field selector allows for a field, or
-None. `labels.exact()` has the labels for which its label selector allows only one value.
+The index only finds candidates, to which the caller still applies the whole filter.
+
+`Filter.scope` is the filter's namespace, or "" for all. `Filter.exact("spec.nodeName")` returns "a" if the
+field selector has `spec.nodeName=a`, and None if it requires no single value. Likewise, `labels.exact()`
+returns {"app": "web"} for the label selector `app=web`.
 """
 
 from collections import Counter
@@ -73,8 +75,9 @@ class WatcherIndex(Generic[GroupT]):
         """Yields each group whose filter may match the object before or after a change, once."""
         key = change.kv.key
         if lacks_previous_state(change):
-            # The object's previous state has been compacted, so its terms are unknown. Every filter whose
-            # range of store keys (`keys()`) includes the object is a candidate.
+            # The store has discarded the object's previous version when it compacted its history, so the old
+            # labels and node are unknown. Every filter whose range of store keys (`keys()` returns the start
+            # and the end) includes the object is a candidate.
             yield from (
                 group
                 for object_filter, group in self.by_filter.items()

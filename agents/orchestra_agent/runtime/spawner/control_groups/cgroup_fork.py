@@ -21,7 +21,8 @@ def fork_into(group: str) -> int:
         # struct clone_args: the flags come first, the exit signal fifth, and the cgroup last.
         words = (_CLONE_INTO_CGROUP, 0, 0, 0, signal.SIGCHLD, 0, 0, 0, 0, 0, fd)
         arguments = b"".join(int(word).to_bytes(8, sys.byteorder) for word in words)
-        # PyDLL holds the GIL during the call. CDLL would release it, and the child could never take it again.
+        # PyDLL holds the GIL during the call. With CDLL, another thread could hold it at the moment of the
+        # fork. The child has no such thread, and would wait for the GIL forever.
         pid: int = ctypes.PyDLL(None, use_errno=True).syscall(_SYS_CLONE3, arguments, len(arguments))
         if pid < 0:
             raise OSError(ctypes.get_errno(), "clone3")
@@ -33,8 +34,8 @@ def fork_into(group: str) -> int:
 def can_fork_into(group: str) -> bool:
     """Tests whether `fork_into` works, by forking a process that exits at once.
 
-    It also detects a bug of some kernels: after a write to one cgroup's `cgroup.kill`, they wrongly kill
-    processes that are later forked into a different cgroup.
+    The test also fails on kernels with this bug: once any `cgroup.kill` file has been written to, they may
+    SIGKILL a process that is forked into an unrelated cgroup. The child then does not exit with status 0.
     """
     # The test uses a new cgroup below `group`, because a cgroup that enables controllers in its
     # cgroup.subtree_control cannot have processes itself.
@@ -48,4 +49,4 @@ def can_fork_into(group: str) -> bool:
     except OSError:
         return False
     finally:
-        cgroupfs.remove(trial, cgroupfs.REMOVE_TIMEOUT_S)
+        cgroupfs.remove(trial, seconds=cgroupfs.REMOVE_TIMEOUT_S)
