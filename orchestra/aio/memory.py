@@ -12,7 +12,8 @@ from weakref import WeakSet
 _RELEASE_DELAY_SECONDS: Final = 3.0
 # The parameter of mallopt(3) that limits the number of arenas.
 _M_ARENA_MAX: Final = -8
-# With more blocks of Python's allocator than this, `malloc_trim` would block the event loop for too long.
+# The heap counts as large once `sys.getallocatedblocks()`, roughly the number of live objects, reaches this.
+# `malloc_trim` would then stall the event loop for too long.
 _SMALL_HEAP_BLOCKS: Final = 1_200_000
 
 # The event loops on which `release_memory_soon` has scheduled a release.
@@ -61,7 +62,7 @@ def release_memory_soon() -> None:
 
     def release() -> None:
         _loops_with_pending_release.discard(loop)
-        # An exception and its traceback form a young reference cycle, which holds the failed request's data.
+        # A recent exception and its traceback can form a reference cycle that holds a failed request's data.
         gc.collect(1)
         if sys.getallocatedblocks() < _SMALL_HEAP_BLOCKS:
             release_memory()

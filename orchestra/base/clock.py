@@ -1,7 +1,7 @@
 """Clocks that components receive as arguments, so that simulations and tests can use virtual time.
 
-A simulation is a test that runs components on an event loop with virtual time. A clock only reads the time.
-To wait, use the event loop, so that a simulation controls the wait too.
+A simulation is a test that runs components on an event loop with virtual time. A clock has no method to
+sleep: use `asyncio.sleep`, which follows that virtual time.
 """
 
 import time

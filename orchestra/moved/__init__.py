@@ -2,13 +2,14 @@
 
 An old path yields the same module object as the new path, so classes, errors and state exist only once.
 `orchestra/__init__.py` installs `Finder`. Orchestra itself uses only the new paths. Every process imports
-this file, so the long table in `modules.py` is loaded only when a program uses an old path.
+this file, so the long table of moved modules, in `modules.py`, is loaded only when a program uses an old
+path.
 """
 
 import sys
 from importlib.machinery import ModuleSpec, PathFinder
 
-# Importing `typing` for this constant would slow down the start of every process.
+# This stands in for `typing.TYPE_CHECKING`, because importing `typing` would slow down every process's start.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -97,7 +98,7 @@ def _spec_with_moved_names(name: str, path: "Sequence[str] | None") -> "ModuleSp
 
 
 def _is_below_old_path(name: str) -> bool:
-    """Whether the package that contains the module `name` was imported by an old path."""
+    """Whether the parent package in `name` is an old path: its module then has a different `__name__`."""
     package = name.rpartition(".")[0]
     return getattr(sys.modules.get(package), "__name__", package) != package
 
@@ -105,7 +106,8 @@ def _is_below_old_path(name: str) -> bool:
 class Finder:
     """Finds modules by their old paths. An existing module takes precedence over the table in `modules.py`.
 
-    It must come before Python's own finders, which would load a moved package's files a second time.
+    It must come before Python's own finders. For `old_package.child`, they would find the file in the new
+    package's folder, and load it as a second module, separate from `new_package.child`.
     """
 
     def find_spec(

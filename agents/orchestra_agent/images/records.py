@@ -32,15 +32,17 @@ class LocalImageRecord:
         config: dict[str, Any] = {
             key: tuple(each) if isinstance(each, list) else each for key, each in stored_config
         }
+        # The stored paths of the layers are relative to DATA_DIR/images.
         layers = tuple(str(folder.parents[1] / each) for each in metadata["layers"])
         if not all(map(os.path.isdir, layers)):
             raise FileNotFoundError("a layer is missing")
         self.image = UnpackedImage(metadata["id"], layers, ImageConfig(**config), metadata["size_bytes"])
-        # The base names of all folders and files of this image in the store. Garbage collection keeps them.
+        # The names, without directories, of the image's files and folders under DATA_DIR/images, such as its
+        # layers. Garbage collection keeps the entries with these names.
         self.parts: list[str] = metadata["parts"]
         usage = json.loads((folder / _USAGE_FILE).read_bytes()) if (folder / _USAGE_FILE).exists() else {}
-        # Maps each name of the image to the sequence number of the pull that resolved the name to this image.
-        # If several images have the same name on disk, the highest number wins.
+        # Maps each name of the image, such as a tag, to a number that is higher for a later pull. A tag can
+        # move to a new image. If two records on disk then have it, it belongs to that with the higher number.
         self.names: dict[str, int] = dict(usage["names"]) if usage else {}
         # The time of the last use, in nanoseconds since the Unix epoch.
         self.used_ns = int(usage["used_ns"]) if usage else 0
@@ -57,7 +59,8 @@ class LocalImageRecord:
     def full_name(self, name: str) -> str:
         """Returns a name in its full form, such as docker.io/library/nginx:1 for nginx:1.
 
-        The names of images from the masters' built-in registry have no host, and are returned unchanged.
+        Orchestra's control plane has a built-in image registry. The names of its images have no host, and are
+        returned unchanged.
         """
         return str(parse_reference(name).qualified()) if parse_reference(self.image.id).host else name
 
@@ -66,7 +69,7 @@ class LocalImageRecord:
         partial = self.folder / f"{_USAGE_FILE}.partial"
         with partial.open("w") as file:
             json.dump({"names": dict(self.names), "used_ns": self.used_ns, "secrets": self.secrets}, file)
-            # The file's first version needs no fsync, because `store.py` syncs a new image as a whole.
+            # The first version needs no fsync: `store.py` later syncs the whole folder of a new image.
             if (self.folder / _USAGE_FILE).exists():
                 file.flush()
                 os.fsync(file.fileno())

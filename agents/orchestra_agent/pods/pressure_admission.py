@@ -1,7 +1,7 @@
 """Decides whether a node that is short of memory, disk space or process IDs admits a new pod.
 
-The scheduler avoids such a node, but a DaemonSet's pods and pods with `nodeName` still arrive, only to be
-evicted. The task that runs a pod (`worker.py`) calls this before it starts anything.
+The scheduler avoids such a node, but a DaemonSet's pods and pods with `nodeName` still arrive, and could be
+evicted soon after they start. The task that runs a pod (`worker.py`) calls this before it starts anything.
 
 Source: Kubernetes' pkg/kubelet/eviction/eviction_manager.go (Admit).
 """
@@ -30,11 +30,11 @@ def pressure_failure(pod: core.Pod, conditions: Collection[str]) -> tuple[str, s
         is_tolerated = any(map(_tolerates_memory_pressure, pod.spec.tolerations))
         if is_tolerated or qos_class(pod.spec) != "BestEffort":
             return None
-    # REJECTED is the prefix "Pod was rejected: ".
+    # As in the kubelet, the reason is "Evicted" although the pod never ran. REJECTED is "Pod was rejected: ".
     return EVICTED, f"{REJECTED}The node had condition: [{' '.join(sorted(conditions))}]. "
 
 
 def _tolerates_memory_pressure(toleration: core.Toleration) -> bool:
-    # The taint has no value.
+    # The memory-pressure taint has an empty value, so the operator Equal matches only with an empty value.
     matches_value = toleration.operator == "Exists" or not toleration.value
     return toleration.key in ("", _MEMORY_TAINT) and toleration.effect in ("", "NoSchedule") and matches_value

@@ -1,4 +1,4 @@
-"""Keeps protobuf from loading its pure Python implementation, which is unused if it has its C extension."""
+"""Keeps protobuf from loading its pure Python implementation, which its C extension makes unnecessary."""
 
 import sys
 from importlib.util import LazyLoader, find_spec, module_from_spec
@@ -10,8 +10,8 @@ _MODULE = "python_message"
 def defer_python_messages() -> None:
     """Defers the import of the pure Python implementation until its first use, which usually never comes.
 
-    The import takes 0.8 MB, and a tenth of a short command's time. This changes `sys.modules` for the whole
-    process, so only a program's entry point may call it, and no library code.
+    The import costs 0.8 MB of memory, and about 10 % of the run time of a quick CLI command. This function
+    changes `sys.modules` for the whole process, so call it only from a program's entry point.
     """
     name = f"{_PACKAGE}.{_MODULE}"
     spec = None if name in sys.modules else find_spec(name)

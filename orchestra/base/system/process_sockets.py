@@ -1,8 +1,8 @@
 """Finds the TCP connections of this process, whichever library holds them. Linux only.
 
 `orchestra.aio.rpc.grpcio` uses it to close unresponsive connections, whose sockets the grpcio library does
-not expose. API servers may share a virtual IP address, which one of them holds at a time. A server that gives
-that address up uses this module to close the connections to it.
+not expose. Orchestra's API servers can also share a virtual IP address, which one of them holds at a time. A
+server that loses the address uses this module to close the connections that clients had opened to that IP.
 """
 
 import os
@@ -51,7 +51,7 @@ def tcp_connections() -> Iterator[TcpConnection]:
     """Yields the connected TCP sockets, the highest descriptor first, which is often the newest."""
     for descriptor in sorted(map(int, os.listdir("/proc/self/fd")), reverse=True):
         try:
-            # Closing a duplicate of a file would release the process's POSIX locks on it.
+            # Never duplicate a regular file: closing any descriptor of it releases the process's POSIX locks.
             if not os.readlink(f"/proc/self/fd/{descriptor}").startswith("socket:"):
                 continue
             with duplicate(descriptor) as connected:

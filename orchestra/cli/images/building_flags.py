@@ -1,7 +1,7 @@
-"""The flags for building a container image from a local folder, whose program may be a script or a binary.
+"""The flags for building a container image from a local folder that contains a script or a binary.
 
-`orchestra push` (which uploads the image to a cluster) and `orchestra up` (which starts a local cluster) have
-them. A flag of the type "array" may be repeated, and one of the type "list" is also split at commas.
+They belong to `orchestra push`, which uploads the image to a cluster, and to `orchestra up`, which starts a
+local cluster. A flag of the type "array" may be repeated, and one of the type "list" is also split at commas.
 
 A folder can be built without a Dockerfile: its files are then packed into an image, except for those that
 .dockerignore or .gitignore excludes. If that image has no base image, its container uses the interpreter and
@@ -14,17 +14,19 @@ from orchestra.base.errors import UsageError
 from orchestra.cli.flags import Flag
 from orchestra.cli.session import Session
 
-BASE = Flag("base", "The image to build on (default: none, the program uses the node's python3, sh or libc).")
+BASE = Flag(
+    "base", "The base image (default: no base image; the container uses the node's own python3, sh or libc)."
+)
 INCLUDE = Flag(
-    "include", "A path in the folder to include although it is ignored, such as .env.", type="array"
+    "include", "A path to include even if .dockerignore or .gitignore excludes it, like .env.", type="array"
 )
 PYTHON = Flag(
     "python", "The Python version to build for, such as 3.12 (default: the base image's, or each node's)."
 )
 BUILDER = Flag(
     "builder",
-    "The tool that builds the folder's Dockerfile; none packs the folder and ignores the Dockerfile "
-    "(default: $ORCHESTRA_BUILDER, or the first tool that works).",
+    "The tool that builds the folder's Dockerfile. With --builder=none, the Dockerfile is ignored and the "
+    "folder's files become the image (default: $ORCHESTRA_BUILDER, or the first tool that works).",
     default="auto",
     choices=("auto", "docker", "podman", "buildah", "none"),
 )
@@ -37,7 +39,7 @@ PLATFORM = Flag(
 
 
 def registries_file(session: Session) -> Path:
-    """Returns the path of --registries, the file with the mirrors and credentials of registries.
+    """Returns the file with image registries' mirrors and credentials: --registries, from `cli/flags.py`.
 
     Raises: UsageError if the flag is given and the file does not exist. The default file may be missing.
     """

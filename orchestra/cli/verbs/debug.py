@@ -1,8 +1,8 @@
 """Implements `orchestra debug`, which works like `kubectl debug`.
 
 It adds an ephemeral container to a running pod, or creates a pod with access to a node, and can attach to it.
-The module `generated` builds API objects from the values of flags. `session.hint` prints a message on
-standard error, unless the flag QUIET (--quiet) is given.
+`generated.container` and `generated.pod` build those objects from the values of flags. `session.hint` prints
+a message on standard error, unless the flag QUIET (--quiet) is given.
 """
 
 import secrets
@@ -64,6 +64,7 @@ async def _debug(session: Session) -> int:
     exit_code = await attach_when_running(
         session, pod, name, stdin=options.stdin, tty=options.tty, timeout_seconds=options.pod_running_timeout
     )
+    # The exit code is None if it is unknown.
     return exit_code or 0
 
 
@@ -71,7 +72,7 @@ async def _add_ephemeral_container(session: Session, word: str) -> tuple[core.Po
     """Adds an ephemeral container to the pod that `word` names. Returns the pod and the container's name."""
     options = session.options
     # If `word` names a workload or a Service, this picks one of its pods.
-    pod, _ = await pod_named(session, word)
+    pod, _named_object = await pod_named(session, word)
     name = options.container
     if not name:
         name = f"debugger-{_random_suffix()}"
@@ -112,7 +113,6 @@ async def _create_node_debug_pod(session: Session, node: str) -> tuple[core.Pod,
     return await session.client.create(pod), name
 
 
-# `main.py` looks the commands up under this name.
 COMMANDS = (
     Command(
         "debug",

@@ -1,9 +1,9 @@
 """Implements `orchestra service`, which runs this machine's master or agent as a system service.
 
 A "service" here is a unit of the init system, and not a Kubernetes Service. Its "role" is "master" (the
-control plane) or "agent" (which makes the machine a node). `hosts/services` does the work with systemd, or
-where there is none with Orchestra's own supervisor process. These commands are synchronous, and need no
-cluster.
+control plane) or "agent" (which makes the machine a node). The package `hosts/services` installs it under
+systemd. On a machine without systemd, Orchestra's own supervisor process runs the master or agent, and cron
+or OpenRC starts that supervisor at boot. These commands are synchronous, and need no cluster.
 
 A `Session` holds the positional arguments, the flags (`options`) and the output of one run of a command.
 `service.layout` has the paths of a service's files, of which `config` is the YAML file with the role's flags.
@@ -53,10 +53,9 @@ def _installed_service(session: Session) -> SystemService:
 def program_path_for_service(started_as: str) -> str:
     """Returns the path by which a service should start this program.
 
-    `started_as` is the path by which this process was started. `orchestra fleet`, which sets up machines over
-    SSH, installs each version in `releases/NAME`, with a symbolic link `current` to the active one. For such
-    an installation the result leads through that link, so that the service runs the new version after an
-    upgrade.
+    `started_as` is the path by which this process was started. If the program is installed in
+    `DIR/releases/VERSION/bin`, and `DIR/current` is a symbolic link (to the active version), the result is in
+    `DIR/current/bin`. The service then runs the new version after an upgrade.
     """
     match Path(started_as).resolve().parts:
         case (*home, "releases", _, "bin", name) if Path(*home, "current").is_symlink():
@@ -107,7 +106,9 @@ def _stop(session: Session) -> int:
 
 def _status_of(service: SystemService) -> ServiceStatus:
     status = service.status()
-    return status if status.pid or service.definition_path.exists() else ServiceStatus(0, "not installed")
+    if status.pid or service.definition_path.exists():
+        return status
+    return ServiceStatus(pid=0, text="not installed")
 
 
 def _status(session: Session) -> int:
@@ -123,6 +124,7 @@ def _status(session: Session) -> int:
 def _logs(session: Session) -> int:
     service = _installed_service(session)
     if session.options.follow:
+        # The command line of `journalctl --follow` or `tail -F`.
         command = service.follow_command(session.options.tail)
         os.execvp(command[0], command)
     session.write(service.logs(session.options.tail))

@@ -3,8 +3,8 @@
 A ValidatingAdmissionPolicyBinding activates a policy for a set of requests, and supplies its parameters. The
 base class in `strategy.py` documents each attribute and hook of a strategy.
 
-The module `webhooks` has the defaults and the checks for `matchResources`, since admission webhooks match
-requests by the same rules. `names` has syntax checks for names, which `FieldErrors.check` applies to a value.
+Admission webhooks select requests by the same rules as `matchResources`, so this file reuses the functions of
+the module `webhooks` for that field. `errors.check` reports a value that fails a syntax check from `names`.
 """
 
 from orchestra.objects import names
@@ -46,7 +46,7 @@ class PolicyBindingStrategy(Strategy[Binding]):
         path = "spec.validationActions"
         actions = set[str]()
         check_not_empty(errors, path, spec.validationActions, "at least one validation action is required")
-        # An action's path is that of the list, followed by its index.
+        # `with_paths` yields ("spec.validationActions[0]", the first action), and so on.
         for action_path, action in with_paths(path, spec.validationActions):
             check_supported(errors, action_path, action, ("Audit", "Deny", "Warn"))
             # This reports an action that is already in `actions`, and adds it to that set.
@@ -70,7 +70,8 @@ def _validate_param_ref(errors: FieldErrors, reference: admission.ParamRef, path
     if reference.name and has_selector:
         for field in ("name", "selector"):
             errors.forbidden(f"{path}.{field}", "name and selector are mutually exclusive")
-    check_not_empty(errors, path, reference.name or has_selector, "one of name or selector must be specified")
+    if not reference.name and not has_selector:
+        errors.required(path, "one of name or selector must be specified")
     # With `optional=False`, an empty value is an error too.
     errors.one_of(
         f"{path}.parameterNotFoundAction",

@@ -3,12 +3,13 @@
 `orchestra.objects.generic.validation` checks the metadata of every object with it, and the validation of
 specific kinds calls it for selectors and templates. Source: Kubernetes' apimachinery/pkg/api/validation.
 
-`FieldErrors` collects the errors, each with a field path. `errors.lenient` is for rules that were added after
-Orchestra 0.4.0. Breaking such a rule is only a warning if a built-in kind is written through Orchestra's own
-gRPC API. It is an error through the Kubernetes REST API, and always for a custom resource.
+`FieldErrors` collects the errors, each with a field path. Orchestra serves both Kubernetes' REST API and a
+gRPC API of its own. An error that is added to `errors.lenient` is only a warning if a built-in kind is
+written through gRPC, so that manifests which the earlier release 0.4.0 accepted keep working.
 
 Orchestra's field paths lead to the offending value, so that the command line can show its line in a manifest.
-Where Kubernetes reports another path, `with_kubernetes_path` records that one for REST clients.
+Kubernetes often reports only the enclosing map or list, and REST clients must get Kubernetes' path.
+`errors.with_kubernetes_path(ours, theirs)` returns a collector that records both paths for each error.
 
 A `Check`, such as each function in `names`, returns a description of the problem, or None for a valid text.
 `errors.check` records that problem, and `errors.check_required` also reports an empty text as missing.
@@ -51,7 +52,7 @@ def validate_metadata(errors: FieldErrors, metadata: meta.ObjectMeta, kind: Kind
     else:
         errors.check_required(f"{path}.namespace", metadata.namespace, names.dns_label)
     if metadata.generation < 0:
-        errors.at_least(f"{path}.generation", metadata.generation, 0)
+        errors.at_least(f"{path}.generation", metadata.generation, minimum=0)
     validate_labels(errors, metadata.labels, f"{path}.labels")
     validate_annotations(errors, metadata.annotations, f"{path}.annotations")
     validate_owner_references(errors, metadata, f"{path}.ownerReferences")
@@ -80,8 +81,9 @@ def validate_labels(
             continue
         item_path = _entry_path(path, key)
         at_map = errors.with_kubernetes_path(item_path, kubernetes_path or path)
-        # As an exception, REST clients get the entry's path for a key with an empty prefix or name.
-        (errors if _has_empty_part(key) else at_map).check(item_path, key, names.qualified_name)
+        # For a key such as "/name" or "example.com/", REST clients too get the path of the entry.
+        key_errors = errors if _has_empty_part(key) else at_map
+        key_errors.check(item_path, key, names.qualified_name)
         at_map.check(item_path, value, names.label_value)
     if size > LABELS_BYTES_MAX:
         errors.too_long(path, LABELS_BYTES_MAX)
@@ -101,7 +103,7 @@ def _has_valid_prefix(qualified_name: str) -> bool:
 
 
 def _has_empty_part(qualified_name: str) -> bool:
-    """Whether the first mistake in a `prefix/name` is an empty prefix or an empty name."""
+    """Whether a `prefix/name` has an empty prefix, or else an empty name after a valid or absent prefix."""
     prefix, slash, name = qualified_name.rpartition("/")
     if slash and not prefix:
         return True
@@ -117,6 +119,7 @@ def validate_annotations(errors: FieldErrors, annotations: Mapping[str, str], pa
         if problem is None:
             continue
         item_path = _entry_path(path, key)
+        # REST clients get the entry's path if the key's prefix is invalid, and otherwise the map's path.
         kubernetes_path = path if _has_valid_prefix(key.lower()) else item_path
         errors.with_kubernetes_path(item_path, kubernetes_path).invalid(item_path, key, problem)
     if size > ANNOTATIONS_BYTES_MAX:
@@ -239,7 +242,7 @@ def validate_conditions(errors: FieldErrors, conditions: Sequence[meta.Condition
         errors.unique(f"{item_path}.type", condition.type, seen)
         if condition.status not in _STATUSES:
             errors.not_supported(f"{item_path}.status", condition.status, _STATUSES)
-        errors.at_least(f"{item_path}.observedGeneration", condition.observedGeneration, 0)
+        errors.at_least(f"{item_path}.observedGeneration", condition.observedGeneration, minimum=0)
         if not condition.lastTransitionTime.seconds:
             errors.required(f"{item_path}.lastTransitionTime", "must be set")
         errors.check_required(f"{item_path}.reason", condition.reason, _reason_problem, "must be set")

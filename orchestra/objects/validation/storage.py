@@ -2,10 +2,12 @@
 
 Source: Kubernetes' pkg/apis/{core,storage}/validation.
 
-The rules add what they find to `errors`. `errors.check` adds the message that a syntax check, such as
-`names.dns_subdomain`, returns for a value. `errors.lenient` is for rules that Orchestra 0.4.0 did not
-enforce. A write through the REST API is rejected for breaking them. Other writes, such as those through
-Orchestra's gRPC API, only get a warning, so that existing manifests keep working.
+The rules add what they find to `errors`. `errors.check(path, value, function)` adds an error if the function,
+such as `names.dns_subdomain`, rejects the value.
+
+Orchestra serves both Kubernetes' REST API and a gRPC API of its own. An error that is added to
+`errors.lenient` rejects a REST write, but is only a warning for other writes. It is for rules that the
+earlier release 0.4.0 did not enforce, so that manifests which that release accepted keep working.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -14,8 +14,9 @@ from orchestra.aio.rpc.contract import Context
 from orchestra.base.errors import ApiError, Forbidden
 from orchestra.security.auth.model import API_SERVER, ORCHESTRA_API_GROUP, UNSECURED, Attributes, User
 
-# Returns the rights that a request needs. It gets the same argument as the method's handler: a decoded or an
-# encoded request, or a stream, which it must not read. It raises an ApiError for an invalid request.
+# Returns the rights that a request needs. It gets the same argument as the method's handler: the request, as
+# a message or as bytes, or a stream of requests, which the rule must not read. It raises an ApiError for an
+# invalid request.
 AccessRule = Callable[[Any], Sequence[Attributes]]
 # Ends a call with an ApiError, such as Unauthorized, in the error format of the server's protocol.
 AbortCall = Callable[[Context, ApiError], Awaitable[NoReturn]]
@@ -64,7 +65,8 @@ class Caller:
     def actor(self) -> User:
         """The authenticated user, before impersonation.
 
-        A master that forwards a call to another master impersonates the client, so it is the actor there.
+        When master A forwards a client's call to master B, it authenticates as itself and impersonates the
+        client. On B, `actor` is then A, and `user` is the client.
         """
         return UNSECURED
 
@@ -72,7 +74,8 @@ class Caller:
     def credential(self) -> str:
         """The ID of the stored `Credential` that authenticated `user`, or "" if none did.
 
-        The cluster stores a `Credential` for the token or certificate of a node or user, or for a join token.
+        A `Credential` is Orchestra's record of a token or certificate that it has issued, for example to a
+        node or a user.
         """
         return ""
 
@@ -86,8 +89,9 @@ class Caller:
         return True
 
     async def require(self, attributes: Attributes) -> None:
-        """Checks and audits an additional right. A stream ends when its caller loses the right.
+        """Checks and audits a right beyond those that the method's `AccessRule` returned.
 
+        If the call is a stream, it is ended when the caller later loses this right.
         Raises: Denied.
         """
 

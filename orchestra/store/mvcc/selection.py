@@ -1,6 +1,6 @@
 """Builds the result of a read of the key-value store: applies the filters, then sorts, then limits.
 
-Source: etcd's Range of its v3 applier (server/etcdserver/txn/range.go).
+It follows etcd's handling of a Range request (server/etcdserver/txn/range.go).
 """
 
 from collections.abc import Iterable
@@ -25,9 +25,10 @@ def build_range_result(request: Range, kvs: Iterable[KeyValue], count: int, revi
         kvs = _filtered(request, kvs)
     elif not _needs_sorting(request):
         selected = list(kvs if limit >= count else islice(kvs, limit))
-        return RangeResult(revision, _apply_keys_only(request, selected), count, limit < count)
+        return RangeResult(revision, _apply_keys_only(request, selected), count, more=limit < count)
     elif request.sort_order == SortOrder.NONE:
-        # Without a sort order, etcd sorts the first limit + 1 keys only.
+        # The request has a sort target other than the key, but no sort order. etcd then reads only the first
+        # limit + 1 keys of the range, and sorts those. Do the same, for compatibility.
         kvs = islice(kvs, limit + 1)
     selected = list(kvs)
     if _needs_sorting(request):

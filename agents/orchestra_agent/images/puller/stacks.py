@@ -37,7 +37,7 @@ class UnpackedLayer(NamedTuple):
 def read_layer(folder: Path) -> UnpackedLayer:
     """Reads the metadata of the layer in this folder. Raises: OSError.
 
-    A layer that Orchestra 0.4.0 has unpacked may lack the lists of directories.
+    Metadata that Orchestra 0.4.0 wrote may lack "implied" and "with_whiteouts". They are then read as empty.
     """
     metadata = json.loads((folder / METADATA_FILE).read_bytes())
     directories = (frozenset(metadata.get(key, ())) for key in ("implied", "with_whiteouts"))
@@ -61,17 +61,18 @@ def make_directory_fixup_layer(stack: Sequence[UnpackedLayer], top: Path) -> boo
     """Makes an extra top layer at `top`, if directories would otherwise look different than under containerd.
 
     There are two causes. First, overlayfs takes a directory's owner, mode and attributes from the highest
-    layer, even if that layer only implies the directory: a layer with just tmp/x would make /tmp read-only
-    for other users. Second, overlayfs shows whiteouts in the listing of a directory that exists in only one
-    layer. The layers themselves cannot be corrected, since images share them.
+    layer, even if that layer only implies the directory. For example, a layer whose archive has only tmp/x
+    gets a tmp with a default mode, which hides the mode 1777 of the base's /tmp. Second, overlayfs shows
+    whiteouts in the listing of a directory that exists in only one layer. The layers themselves cannot be
+    corrected, since images share them.
 
     Returns whether the extra layer was made. An image without layers always gets one.
     """
-    # All three are keyed by a directory's path. `merged` has the layers whose files the directory shows, and
-    # `found` the entry of each layer at that path, both with the highest layer first. `metadata_sources` has
-    # the absolute path of the directory whose metadata containerd would show.
+    # By a directory's path: the layers whose contents overlayfs shows in it, the highest first.
     merged = {"": list(reversed(stack))}
+    # By the same path: what each layer has there, even if a higher layer hides it, the highest first.
     found = {"": [_LayerEntry(layer, "", is_directory=True) for layer in merged[""]]}
+    # By the same path: the absolute path of the directory whose metadata containerd would show.
     metadata_sources: dict[str, str] = {}
     to_fix = []
     candidates = itertools.chain(
@@ -110,8 +111,8 @@ def _look_up(parent_entry: _LayerEntry, name: str) -> _LayerEntry | None:
     try:
         mode = os.lstat(root + path).st_mode
         if stat.S_ISLNK(mode):
-            # The last two arguments turn off a cache of known directories and a limit on the work. The call
-            # raises LayerRejected if the links cannot be resolved.
+            # This raises LayerRejected if the links cannot be resolved. It needs no known `directories`,
+            # which only speed it up, and no `count_work` callback to limit its steps.
             resolved = resolve_links(
                 os.fsencode(root), os.fsencode(path), directories=(), count_work=lambda: None
             )
@@ -140,7 +141,7 @@ def _merged_layers(layers: Sequence[UnpackedLayer], path: str) -> list[UnpackedL
 def _metadata_source(found: Sequence[_LayerEntry], highest: UnpackedLayer) -> str:
     """Returns the directory whose metadata containerd would show.
 
-    That is the first one, from the layer `highest` downwards, that has its own entry in its layer's archive.
+    Starting at the layer `highest`, it skips downwards past each layer that only implies the directory.
     """
     source, *lower = itertools.dropwhile(lambda each: each.layer is not highest, found)
     for each in lower:
@@ -151,9 +152,10 @@ def _metadata_source(found: Sequence[_LayerEntry], highest: UnpackedLayer) -> st
 
 
 def flatten(layers: Sequence[str], target: Path, check: Callable[[], None] = lambda: None) -> None:
-    """Makes a directory of hard links to the files that an overlay of the layers shows. The base is first.
+    """Makes a directory of hard links to the files that an overlay of the layers shows.
 
-    `check` is called before each directory is made, and may raise an error if the disk is full.
+    `layers` are directories, from the lowest to the highest. `check` is called before each directory is made,
+    and may raise an error if the disk is full.
     """
     check()
     target.mkdir()
@@ -193,6 +195,7 @@ def _permissions(directory: str) -> tuple[int, int, int, dict[bytes, bytes]]:
 
 def _copy_metadata(source: str, directory: Path) -> None:
     status = os.lstat(source)
+    # False unless this process is root, in a user namespace that also maps other uids.
     if overlay.can_change_owners():
         os.chown(directory, status.st_uid, status.st_gid)
     write_attributes(os.fsencode(directory), read_attributes(os.fsencode(source)))

@@ -56,10 +56,11 @@ class DnsServer:
         with udp, tcp:
             async with self._serving:
                 own_address = udp.getsockname()[0]
-                udp_server = UdpServer(udp, self.replies, partial(self._respond, own_address, False))
+                udp_server = UdpServer(udp, self.replies, partial(self._respond, own_address, is_tcp=False))
                 loop.add_reader(udp.fileno(), udp_server.read)
                 try:
-                    await TcpServer(partial(self._respond, own_address, True), self._settings).serve(tcp)
+                    tcp_server = TcpServer(partial(self._respond, own_address, is_tcp=True), self._settings)
+                    await tcp_server.serve(tcp)
                 finally:
                     loop.remove_reader(udp.fileno())
                     responder, self._responder = self._responder, None
@@ -70,12 +71,14 @@ class DnsServer:
         if self._responder is not None:
             self._responder.service_changed(key)
 
-    def _respond(self, own_address: str, tcp: bool, query: bytes, client: str) -> bytes | asyncio.Task[bytes]:
+    def _respond(
+        self, own_address: str, query: bytes, client: str, *, is_tcp: bool
+    ) -> bytes | asyncio.Task[bytes]:
         """Returns a query's reply, a task for it if a resolver must be asked, or b"" to send nothing."""
-        # `UdpServer` looks in the cache itself, so only TCP queries are looked up here. Cached queries and
-        # replies omit their first two bytes, the message id. The key is `query[2:]` for UDP and a tuple of it
-        # for TCP, because the same query may need a shorter reply over UDP.
-        if tcp:
+        # `UdpServer` looks in the cache itself, so only TCP queries are looked up here.
+        if is_tcp:
+            # Cached queries and replies omit their first two bytes, the message id. The one-element tuple
+            # keeps this key apart from UDP's, which is plain bytes, since a UDP reply may have to be shorter.
             cached = self.replies.by_query.get((query[2:],))
             if cached:
                 return query[:2] + cached
@@ -87,4 +90,4 @@ class DnsServer:
             self._responder = DnsResponder(
                 self._catalog, self._network, self._resolv_conf, own_address, self.replies, self._settings
             )
-        return self._responder.respond(query, client, tcp)
+        return self._responder.respond(query, client, is_tcp)

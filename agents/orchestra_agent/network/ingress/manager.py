@@ -1,14 +1,17 @@
 """Reconciles the node's ingress proxy, HAProxy in a static pod, with the routes, Services and free ports.
 
-The leader (the master that runs the controllers) translates Ingresses and Gateway API objects into routes
-(`routes_v1.proto`), and sends them in pieces: fronts (listening ports), hosts with their rules, and
-certificates. `loader.py` creates the `IngressManager` with the first piece. On a rootless node, whose agent
-is not root, the pod network is in a separate network namespace. On such a node a second HAProxy, the relay,
-listens on the machine's ports and forwards connections to the proxy (see `relay.py`).
+The leader (the control plane server, or "master", that runs the controllers) translates Ingresses and Gateway
+API objects into routes (`routes_v1.proto`). It sends them to the node agent in "pieces": a piece is a "front"
+(a listening port), a host with its rules, or a certificate. `loader.py` creates the `IngressManager` once the
+node has routes.
 
-The proxy keeps running when the node agent restarts, and its configuration may be newer than the routes that
-the agent then loads from disk. So it is left unchanged until a master has sent the current routes and
-Services.
+On a rootless node, whose agent is not root, the pod network is in a separate network namespace, with the
+proxy inside. A second HAProxy, the relay, then listens on the machine's ports and forwards connections to the
+proxy (see `relay.py`).
+
+The proxy keeps running when the agent restarts. The agent's copy of the routes on disk may be older than what
+the proxy already serves, and applying that copy would undo changes. So a restarted agent leaves the proxy
+unchanged until a master has sent the current routes and Services.
 """
 
 import asyncio
@@ -104,7 +107,7 @@ class IngressManager:
         # Counts the changes that were requested, and those that the proxy has applied.
         self._progress = ProxyProgress()
         # The node's properties that decide which endpoints the proxy uses, such as its address.
-        self._node_facts = NodeRoutingFacts("", "")
+        self._node_facts = NodeRoutingFacts(node="", address="")
         # The desired configuration is cached with its inputs: the number of changes so far, the ports, and
         # `_node_facts`. -1 as the number invalidates it.
         self._desired = DesiredConfig()
@@ -117,8 +120,8 @@ class IngressManager:
         # The uid of a pod for which `prepare` has failed. Its next attempt is delayed.
         self._failed_prepare_uid = ""
         self._program_found_at = self._now()
-        # When the proxy's or the relay's pod last began to start. After an unfinished reconciliation,
-        # `run` pauses for a tenth of the time since then, within the limits _FAST_TICK_S and _TICK_S.
+        # When the proxy's or the relay's pod last began to start. `run` polls often at first, and less often
+        # the longer ago this is.
         self._starting_since = self._now()
         self._lock = asyncio.Lock()
         self._wake = asyncio.Event()
@@ -127,26 +130,24 @@ class IngressManager:
     def handle(self, orders: wire.Orders, pending: asyncio.Task[None] | None) -> asyncio.Task[None] | None:
         """Applies the routes in `orders`, a batch of updates from the master.
 
-        `pending` is the task that the batch already has to wait for, or None. Returns a task that ends when
-        `pending` has ended and the proxy has caught up, or None if there is nothing to wait for. The agent
-        acknowledges the batch only then.
+        The agent acknowledges the batch to the master only when the returned task ends, or at once for None.
+        That task waits until the proxy has applied the batch, and also for `pending`, which is the caller's
+        task that puts the batch's changes of Services into effect, if there are any.
         """
         if not self.pieces:
             self._starting_since = self._now()
-        if self.pieces.handle(orders):
+        has_changed = self.pieces.handle(orders)
+        if has_changed:
+            # `dump` is the function that serializes the routes.
             self._save_routes(self.pieces.dump if self.pieces else None)
             self._changed()
         if self.pieces.is_listing:
-            # Each time the agent connects, the master first sends all objects, and some routes are still
-            # missing from that list. `is_synced` means that everything else, such as the Services, has
-            # arrived. A newly elected leader may need much longer to compute the routes. Meanwhile endpoints
-            # can change, so batches must already wait for the proxy, unless it is still left unchanged after
-            # a restart of the agent.
-            return (
-                self._progress.task_until_applied(pending)
-                if self.pieces.is_synced and self._is_current
-                else pending
-            )
+            # The master sends a full list of routes after each connect, and that list is still incomplete. A
+            # newly elected leader may complete it long after it has sent all Services (`is_synced`).
+            if self.pieces.is_synced and self._is_current:
+                # Meanwhile the proxy keeps its old routes, but must follow changes of their endpoints.
+                return self._progress.task_until_applied(pending)
+            return pending
         if not self._is_current:
             self._is_current = True
             self._changed()
@@ -166,7 +167,7 @@ class IngressManager:
     async def run(self) -> None:
         """Reconciles after each change, and once a second while there are routes, until it is cancelled."""
         with contextlib.closing(self._listening), contextlib.ExitStack() as ending:
-            ending.callback(self._stop_holding)
+            ending.callback(self._abort_held_requests)
             while True:
                 async with self._lock:
                     self._wake.clear()
@@ -193,7 +194,8 @@ class IngressManager:
             self._send_report(routes.ProxyReport(problem=str(error)))
             return True
         except (ProxyError, OSError) as error:
-            # This makes `run` pause for at least a tenth of _TICK_S before it retries.
+            # `run` pauses for a tenth of the time since `_starting_since`. Make that time at least _TICK_S,
+            # so that an error is not retried at the fastest rate.
             self._starting_since = min(self._starting_since, self._now() - _TICK_S)
             if self._record_failure(f"HAProxy does not take changes: {error}"):
                 # The HAProxy binary in a pod's manifest may have been removed. Look for it again, and replace
@@ -205,7 +207,7 @@ class IngressManager:
 
     @property
     def _pods(self) -> tuple[ProxyPod, ...]:
-        """The pods that the node needs. The last one listens on the machine's ports."""
+        """The proxy's pod, and then the relay's if one is needed. Clients connect to the last of these."""
         # The layout, which has the node's address ranges, is None while the node has no pod network.
         needs_relay = netns.pod_network.is_rootless and self._network.pods.layout is not None
         return (self._proxy, self._relay) if needs_relay else (self._proxy,)
@@ -230,14 +232,14 @@ class IngressManager:
             return False
         self._failing_since = None
         if self._is_current:
-            # `refused` tells why HAProxy cannot serve a rule or a certificate, by Kubernetes object.
+            # `refused` maps each object whose rule or certificate HAProxy cannot serve to the reason.
             self._send_report(reports.report_of(self._listening.assignment, self._proxy.refused))
         return True
 
     async def _apply(self, pod: ProxyPod, desired: DesiredConfig) -> None:
-        # For a Service that is scaled to zero, HAProxy forwards requests to the sockets of `holder`, a server
-        # in this process. They wait there until HAProxy has endpoints for the Service and `release` is
-        # called.
+        # Orchestra can scale an idle Service's workload to zero. HAProxy then forwards its requests to
+        # `holder`, a server in this process, where they wait. `release` lets the requests continue for those
+        # Services that now have endpoints.
         holder = self._sleeping.holder if self._sleeping is not None and pod is self._proxy else None
         if holder is not None:
             await holder.listen(desired)
@@ -281,6 +283,7 @@ class IngressManager:
             self._wake.set()
             raise OSError("a pod with a newer manifest takes its place")
         assignment = self._listening.assignment
+        # `listening` has the addresses of each front, and is empty if no port has been chosen yet.
         if pod is self._pods[-1] or not assignment.listening:
             assignment = await self._choose(is_bound=False)
         await pod.prepare(program, self._desired_config(pod, assignment))
@@ -289,8 +292,9 @@ class IngressManager:
     async def _stop(self) -> None:
         await self._relay.stop()
         await self._proxy.stop()
+        # This records that the proxy listens on no port any more.
         self._listening.end()
-        self._stop_holding()
+        self._abort_held_requests()
         # Empty the cache of endpoints.
         self._endpoints.refresh((), self._node_facts)
         self._desired = DesiredConfig()
@@ -298,7 +302,8 @@ class IngressManager:
         self._failing_since = None
         self._send_report(routes.ProxyReport())
 
-    def _stop_holding(self) -> None:
+    def _abort_held_requests(self) -> None:
+        """Aborts the requests that are waiting for a Service to scale up from zero."""
         if self._sleeping is not None:
             self._sleeping.close()
             self._desired_inputs = (-1, PortAssignment(), self._node_facts)
@@ -346,8 +351,7 @@ class IngressManager:
             layout,
             unreachable_nodes,
             nodes,
-            # The cluster's DNS domain.
-            network.pods.domain,
+            domain=network.pods.domain,
         )
         # Keep the old object if it is equal, because it caches derived values.
         if node_facts != self._node_facts:
@@ -361,8 +365,8 @@ class IngressManager:
                 dict(pieces.hosts),
                 dict(pieces.certificates),
                 self._endpoints.refresh(pieces.backends, self._node_facts),
-                # The source addresses from which the proxy connects to pods, one for each IP family.
-                tuple(str(family.proxy_address) for family in families),
+                # The proxy connects to pods from these addresses, one for each IP family.
+                sources=tuple(str(family.proxy_address) for family in families),
             )
             self._add_scale_to_zero()
         if pod is self._relay:

@@ -4,10 +4,10 @@ The state machine tracks the pod's lifecycle, and applies successThreshold and f
 `pods/containers/runner.py` creates one `Prober` for each run (each start of a container).
 
 Startup and readiness probes first run after initialDelaySeconds. Unlike in the kubelet, they repeat quickly
-until their first success: the interval starts at 10 ms and grows by half each time, up to periodSeconds. So a
-container that is ready after 20 ms is detected after 25 ms. At most one failure per period is reported, so
-that failureThreshold keeps its meaning. A liveness probe first runs after its initial delay or, if it has
-none, after one period.
+until their first success: the interval starts at 10 ms and grows by half each time, up to periodSeconds. So
+the probes run at 0, 10, 25, 47.5 ms and so on. At most one failure per period is reported, so that
+failureThreshold keeps its meaning. A liveness probe first runs after its initial delay or, if it has none,
+after one period.
 """
 
 import asyncio
@@ -28,10 +28,10 @@ log = get_logger("agent.probe")
 _FIRST_INTERVAL_S = 0.01
 _FIRST_EXEC_INTERVAL_S = 0.2
 _INTERVAL_GROWTH = 1.5
-# Periodic network probes of all containers are aligned to common ticks of the event loop's clock, because
-# waking up the process costs more than a probe does.
+# The time of a periodic network probe is rounded up to the next "tick", a multiple of 0.25 s on the event
+# loop's clock. The probes of many containers then share one wake-up, which costs more than a probe does.
 _TICKS_PER_S = 4
-# A probe that is due up to this fraction of a tick after a tick runs at that tick, rather than at the next.
+# A time that is at most this many ticks (50 ms) past a tick is rounded down instead.
 _TICK_SLACK = 0.2
 _TIMEOUT_DEFAULT_S = 1
 _PERIOD_DEFAULT_S = 10
@@ -43,11 +43,11 @@ class Prober:
     run: the number of that run, which each result carries.
     handlers: executes a single probe, such as an HTTP request. An outcome is `errored` if the probe could not
         be executed, and then counts neither as a success nor as a failure.
-    send: delivers a result to the pod's state machine. It raises MailboxClosed once the machine accepts no
-        more events.
-    was_paused: whether the pod's processes were paused at any moment since the given `loop.time()`. The node
-    agent
-        pauses a pod briefly while it copies one of the pod's volumes, and a failure then is not reported.
+    send: delivers a result to the pod's state machine. It raises MailboxClosed once the state machine accepts
+        no more events.
+    was_paused: whether the pod's processes were paused at any moment since the given `loop.time()`. A failure
+        during a pause is not reported. Unlike the kubelet, Orchestra's node agent can copy a persistent
+        volume that is in use, and briefly pauses the pod for that.
     """
 
     def __init__(
@@ -106,8 +106,8 @@ class Prober:
             interval_s = period_s
         if delay_s > age_s:
             await asyncio.sleep(delay_s - age_s)
-        # Without an initial delay, failures during the first period are not reported: the program is
-        # starting.
+        # A failure is reported only if a period has passed since `last_reported_at`. After an initial delay,
+        # the first failure is reported at once. Without one, the program gets one period to start.
         last_reported_at = loop.time() - (period_s if delay_s else 0.0)
         while True:
             began = loop.time()

@@ -9,6 +9,7 @@ from orchestra.aio.http2.grpc.status import Code
 
 T = TypeVar("T")
 
+# The flag for compression (1 or 0), and the length.
 PREFIX: Final = struct.Struct(">BI")
 PREFIX_BYTES: Final = 5
 # Values of zlib's parameter `wbits`: write the gzip format, and detect gzip or deflate when reading.

@@ -1,9 +1,9 @@
-"""Converts grpcio's errors to CallErrors, for the client that runs on grpcio.
+"""Converts the errors of the grpcio library to CallErrors.
 
-Orchestra has its own gRPC implementation too, and both report a failed call as a `CallError`. Its `sent` is
-false if the request has certainly not reached the server. grpcio reports all connection failures as
-UNAVAILABLE, so their causes have to be recognized by their text. The module `causes` has a short text for
-users for each cause.
+Orchestra's clients can use either grpcio or Orchestra's own gRPC implementation, and callers get a
+`CallError` for a failed call in either case. `CallError.sent` is false if the request has certainly not
+reached the server. grpcio reports all connection failures as UNAVAILABLE, so their causes have to be
+recognized by their text. The module `causes` has a short message for users for each cause.
 """
 
 import re
@@ -36,6 +36,7 @@ _CLOSED_IMMEDIATELY: Final = re.compile(r"failed to connect.* last error: unavai
 # specific causes come before "failed to connect".
 _CAUSES: Final = (
     ("hostname verification", causes.WRONG_HOSTNAME),
+    # The server has rejected the client's TLS certificate, or the lack of one.
     ("unwrap failed", causes.NO_CERTIFICATE),
     ("handshake read failed", causes.NO_TLS),
     ("connection refused", causes.REFUSED),

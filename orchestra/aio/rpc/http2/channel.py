@@ -2,7 +2,7 @@
 
 `open_channel` creates it. The channel connects and reconnects, with back-off, and starts a `ClientCall` on
 its current `ClientConnection` for each call. Its methods from `unary_unary` to `stream_stream` have the
-signatures of grpcio's channel, so that generated stubs can use it.
+signatures of grpcio's channel, including an unused `_registered_method`, so that generated stubs can use it.
 
 A CallError with `sent=False` tells the caller that the server has not processed the request, so that a retry
 is safe. The module `causes` has the standard messages for failures in which no server answered.
@@ -58,8 +58,8 @@ class Http2Channel:
         tls: Tls | None = None,
     ) -> None:
         self._server_name = tls.server_name if tls else ""
-        # An optional further check of the server's certificate.
-        self._check = tls.check if tls else None
+        # An optional callback that gets the server's certificate, and may reject it although it is valid.
+        self._check_certificate = tls.check if tls else None
         # The most recent connection, which may have been closed since.
         self._connection: ClientConnection | None = None
         self.target = target
@@ -77,16 +77,21 @@ class Http2Channel:
         self.calls: set[ClientCall] = set()
 
     def _method_callable(
-        self, streams: tuple[bool, bool], path: str, encode: Any, decode: Any
+        self,
+        path: str,
+        encode: Any,
+        decode: Any,
+        *,
+        streams_requests: bool = False,
+        streams_responses: bool = False,
     ) -> Callable[..., ClientCall]:
-        """Returns the callable that starts calls of a method.
-
-        `streams` is (streams requests, streams responses).
-        """
+        """Returns the callable that starts calls of a method."""
+        # The request headers that are the same for every call of the method, already encoded.
         fixed_headers = headers.fixed_request_block(
             path, self._authority, b"https" if self._tls else b"http", _USER_AGENT
         )
-        return partial(self._call, ClientMethod(path, fixed_headers, encode, decode, *streams))
+        method = ClientMethod(path, fixed_headers, encode, decode, streams_requests, streams_responses)
+        return partial(self._call, method)
 
     def unary_unary(
         self,
@@ -95,7 +100,7 @@ class Http2Channel:
         response_deserializer: Any = None,
         _registered_method: bool = False,
     ) -> Callable[..., ClientCall]:
-        return self._method_callable((False, False), path, request_serializer, response_deserializer)
+        return self._method_callable(path, request_serializer, response_deserializer)
 
     def unary_stream(
         self,
@@ -104,7 +109,7 @@ class Http2Channel:
         response_deserializer: Any = None,
         _registered_method: bool = False,
     ) -> Callable[..., ClientCall]:
-        return self._method_callable((False, True), path, request_serializer, response_deserializer)
+        return self._method_callable(path, request_serializer, response_deserializer, streams_responses=True)
 
     def stream_unary(
         self,
@@ -113,7 +118,7 @@ class Http2Channel:
         response_deserializer: Any = None,
         _registered_method: bool = False,
     ) -> Callable[..., ClientCall]:
-        return self._method_callable((True, False), path, request_serializer, response_deserializer)
+        return self._method_callable(path, request_serializer, response_deserializer, streams_requests=True)
 
     def stream_stream(
         self,
@@ -122,7 +127,9 @@ class Http2Channel:
         response_deserializer: Any = None,
         _registered_method: bool = False,
     ) -> Callable[..., ClientCall]:
-        return self._method_callable((True, True), path, request_serializer, response_deserializer)
+        return self._method_callable(
+            path, request_serializer, response_deserializer, streams_requests=True, streams_responses=True
+        )
 
     def _call(
         self,
@@ -141,6 +148,7 @@ class Http2Channel:
         if self._connection is not None and self._connection.accepts_calls:
             call.begin(self._connection, request)
         else:
+            # This starts a task that waits for a connection, and then begins the call.
             call.connect_first(request)
         return call
 
@@ -203,7 +211,7 @@ class Http2Channel:
             context,
             server_name=self._server_name or name,
             on_handshake_done=connection.on_handshake_done,
-            check=self._check,
+            check=self._check_certificate,
         )
 
     async def connected(self) -> None:
@@ -224,7 +232,7 @@ class Http2Channel:
         """Changes the keep-alive, also for an open connection."""
         self._keepalive = keepalive
         if self._connection is not None:
-            # If set, `origin.keepalive` overrides the settings with which the connection was created.
+            # The connection reads this attribute, and prefers it to the settings that its constructor got.
             self._connection.origin.keepalive = keepalive
 
     @property

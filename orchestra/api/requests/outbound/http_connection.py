@@ -19,7 +19,7 @@ from orchestra.objects.network.proxy_targets import ServiceEndpoint
 from orchestra.store.objects.extension_client import FailureCause, Headers, RemoteError
 
 _HEAD_BYTES_MAX: Final = 256 << 10
-# A response body beyond this size is large, and only a few of those are read concurrently.
+# A response body beyond this size is large. A semaphore limits how many of those are read at the same time.
 _LARGE_BYTES: Final = 256 << 10
 # How much is decompressed before yielding to the event loop.
 _DECOMPRESSED_PIECE_BYTES: Final = 1 << 20
@@ -44,8 +44,9 @@ class OutboundRequest(NamedTuple):
 class HttpConnection:
     """One connection. After `send_request`, `status` and `headers` are those of the response.
 
-    `endpoint` is the server's address and port. `transport` is a TCP connection or a tunnel to the server's
-    pod, which a background task reads from. `tls` is the TLS session on top of it.
+    `endpoint` is the server's address and port. `transport` carries the encrypted bytes: it is a direct TCP
+    connection or, for a server in a pod, a tunnel through the node agent (Orchestra's kubelet) of that pod's
+    node. `tls` is the TLS session on top of `transport`.
     """
 
     def __init__(self, endpoint: ServiceEndpoint, transport: BackgroundConnection, tls: TlsTunnel) -> None:
@@ -56,7 +57,7 @@ class HttpConnection:
         self.headers: Headers = ()
         # When its last response ended, by the event loop's clock. None before the first response.
         self.idle_since: float | None = None
-        self._http = h11.Connection(h11.CLIENT, _HEAD_BYTES_MAX)
+        self._http = h11.Connection(h11.CLIENT, max_incomplete_event_size=_HEAD_BYTES_MAX)
         self._sender: asyncio.Task[None] | None = None
 
     @property
@@ -67,7 +68,7 @@ class HttpConnection:
     async def send_request(self, host: str, request: OutboundRequest) -> None:
         """Sends a request, and waits for the head of its response.
 
-        Raises: ApiError if the tunnel fails, OSError, h11.ProtocolError.
+        Raises: ApiError if the tunnel to the pod fails, OSError, h11.ProtocolError.
         """
         http = self._http
         headers = [("host", host), *request.headers]
@@ -83,6 +84,7 @@ class HttpConnection:
         else:
             self._sender = asyncio.create_task(self._send(head, request))
         while True:
+            # This reads from `tls` until h11 has parsed its next event.
             event = await next_event(http, self.tls)
             assert isinstance(event, h11.Response | h11.InformationalResponse)
             # Skip informational responses, except for 101 Switching Protocols.
@@ -102,7 +104,8 @@ class HttpConnection:
             if end := self._http.send(h11.EndOfMessage()):
                 await self.tls.write(end)
         except (OSError, h11.ProtocolError):
-            # The body is incomplete. Closing the connection reports that to the server and to the reader.
+            # The body is incomplete. Close the connection, so that the server does not wait for the rest, and
+            # our caller does not wait for a response.
             self.transport.close()
 
     async def read(self) -> bytes:

@@ -1,7 +1,7 @@
 """The front proxy of the aggregation layer: forwards a request to an APIService's extension API server.
 
-The master has already authenticated and authorized the request. It passes the user's identity on in
-X-Remote-* headers, as kube-apiserver does. `services.py` loads this module with the first such request.
+The master (Orchestra's control plane server, which runs this code) has already authenticated and authorized
+the request. It passes the user's identity on in X-Remote-* headers, as kube-apiserver does.
 """
 
 from typing import TYPE_CHECKING, Final
@@ -38,7 +38,8 @@ async def forward(
     """
     request = call.request
     outbound = await _outbound_request(call)
-    # Give up the request's seat in API Priority and Fairness: the server may hang, or call the API itself.
+    # CURRENT_FLOW_ACCOUNT has this request's state in API Priority and Fairness. Free its seat (concurrency
+    # slot) for other requests, because the extension server may hang, or may itself call our API.
     CURRENT_FLOW_ACCOUNT.get().release_seat()
     try:
         # `for_user` selects the pool of connections for users' requests. The master's own availability checks
@@ -84,6 +85,7 @@ async def _outbound_request(call: RestCall) -> OutboundRequest:
     length = request.header("content-length")
     upgrade = request.header("upgrade")
     body = b"" if upgrade else await request.read()
+    # The limit on the number of digits keeps `int` from parsing a huge number.
     is_buffered = not body or (length.isdecimal() and len(length) < 10 and int(length) <= _BUFFERED_BYTES_MAX)
     if body and is_buffered:
         while more := await request.read():
@@ -91,7 +93,7 @@ async def _outbound_request(call: RestCall) -> OutboundRequest:
     dropped = ("host", "content-length") if is_buffered else ("host",)
     headers = [
         (name, value)
-        for name, value in forwarded_headers(request, escape_target(path))
+        for name, value in forwarded_headers(request, uri=escape_target(path))
         # Drop identity headers that the client has forged. Some servers treat an underscore like a dash.
         if name not in dropped and not name.replace("_", "-").startswith("x-remote-")
     ]

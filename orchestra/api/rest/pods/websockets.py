@@ -46,10 +46,10 @@ def choose_protocol(request: HttpRequest, supported: Collection[str]) -> str:
 
 
 class WebSocketConnection:
-    """A client's WebSocket with `count` channels. It implements the interface `MultiplexedConnection`.
+    """A client's WebSocket with `count` channels, such as stdin, stdout and stderr.
 
     Each channel has an `inbox`, which buffers the client's bytes for the handler. `input_numbers` are the
-    channels that the handler reads. What the client sends to other channels is dropped.
+    channels that the handler reads. The inboxes of the others are set to discard all that is put into them.
     """
 
     def __init__(self, socket: WebSocket, protocol: str, count: int, input_numbers: Collection[int]) -> None:
@@ -87,8 +87,9 @@ class WebSocketConnection:
                 data = base64.b64decode(data) if self._is_base64 else data
             except ValueError:
                 raise ConnectionAbortedError("a message of the client is not base64") from None
-            # This waits while the inbox is full. The client's pings are not read meanwhile, so `deliver`
-            # periodically calls `keep_alive`, which sends a pong.
+            # This waits while the inbox is full. The socket is not read meanwhile, so a disconnect would go
+            # unnoticed. `deliver` therefore periodically calls `keep_alive`, which sends a Pong frame and
+            # raises if the client is gone.
             await deliver(self.channels[number].inbox, data, self._socket.keep_alive)
 
     async def _send(self, number: int, data: bytes, is_last: bool) -> None:

@@ -33,7 +33,8 @@ _RECORD_WAIT_NS = 100_000_000
 def _still_counts_pods(job: batch.Job | None, uid: str) -> bool:
     """Whether `job` has this uid and may still count its pods.
 
-    That holds while it is unfinished, and always if its spec.managedBy names an external controller.
+    That holds until it finishes or its deletion begins, which is what `may_run_pods` tests. It always holds
+    if its spec.managedBy names an external controller.
     """
     if job is None or job.metadata.uid != uid:
         return False
@@ -91,7 +92,8 @@ class StrayPodsReconciler:
             )
 
         if self._is_stray(pod):
-            # `mutate` applies `change` to the stored pod. It is no error if that is deleted or replaced.
+            # `mutate` applies `change` to the stored pod, and writes the pod if `change` returns True.
+            # `unless_gone` ignores the error for a pod that was deleted, or replaced by one with another uid.
             await unless_gone(self._objects.mutate(POD, *key, change, uid=pod.metadata.uid))
         return DONE
 
@@ -136,15 +138,16 @@ class ExpiredJobsReconciler:
         if job is None or expiry is None or expiry * NS_PER_SECOND > now_ns:
             return requeue_at_unix_time(expiry, now_ns)
         if self._is_needed_by_cron_job(job):
-            return ReconcileResult(_RECORD_WAIT_NS)
+            return ReconcileResult(requeue_after_ns=_RECORD_WAIT_NS)
         # The deletion fails if the Job has changed, because its time to live may have been extended.
         await unless_gone(self._objects.delete(JOB, *key, delete_options(job, unchanged=True)))
         return DONE
 
     def _is_needed_by_cron_job(self, job: batch.Job) -> bool:
-        """Whether the Job must stay until its CronJob's lastScheduleTime and lastSuccessfulTime cover it.
+        """Whether the Job must stay because its CronJob's status has not recorded it yet.
 
-        If the Job were deleted earlier, the CronJob would start another one for the same scheduled time.
+        It is recorded once lastScheduleTime has reached the Job's scheduled time, and lastSuccessfulTime its
+        completion time. If the Job were deleted earlier, the CronJob could start it a second time.
         """
         owner = controller_of(job.metadata)
         cron = self._crons.get(job.metadata.namespace, owner.name) if owner is not None else None

@@ -1,8 +1,8 @@
-"""Runs informers that cache whole objects of the Gateway API.
+"""Runs informers that cache objects of the Gateway API, including their spec and status.
 
 The informers that the controllers share keep only the metadata of custom resources. So the Gateway controller
-(`controllers.py`) and the queries of the web dashboard (`insight/gateway_routes.py`) run their own through
-`run_with_caches`.
+(`controllers.py`) and the code that shows routes in Orchestra's web dashboard (`insight/gateway_routes.py`)
+run their own informers through `run_with_caches`.
 """
 
 import asyncio
@@ -67,5 +67,6 @@ def _trim(obj: custom.CustomObject) -> custom.CustomObject:
     """Returns a smaller copy for the cache, without managedFields and kubectl's last-applied annotation."""
     trimmed = copy_of(obj)
     trimmed.metadata.annotations.pop(LAST_APPLIED, None)
-    # This clears managedFields, and copies the message again to free the memory of the cleared fields.
+    # `compact` clears managedFields and returns a fresh copy, since a protobuf message keeps the memory of
+    # cleared fields.
     return compact(trimmed)

@@ -1,7 +1,8 @@
 """Compiles a CEL expression to a Python function. `Environment.compile` calls the stages in this order:
 
-1. `parser` builds the syntax tree, whose classes are in `tree`. `chains` finds where to split a long sequence
-   of operators, such as `a + b + c + ...`, which would be nested too deeply to be parsed in one piece.
+1. `parser` builds the syntax tree, whose classes are in `tree`. The parsing library limits the depth of
+   nesting, so a long expression such as `a + b + c + ...` is parsed in pieces, which the module `chains`
+   chooses.
 2. `checker` infers and checks the types.
 3. `literals` finds errors in constants, such as an invalid regular expression.
 4. `estimator` computes the worst-case cost.

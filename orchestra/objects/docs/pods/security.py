@@ -1,8 +1,10 @@
 """Field documentation for security contexts, ephemeral containers and resize policies.
 
 `orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself. The agent is Orchestra's counterpart of the kubelet.
-A container may omit its image, and then runs programs from the node's file system.
+name. The field name "" describes the message itself.
+
+"The agent" is the node agent, Orchestra's counterpart of the kubelet. Unlike in Kubernetes, a container may
+omit its image, and then runs programs from the node's file system.
 """
 
 from collections.abc import Mapping

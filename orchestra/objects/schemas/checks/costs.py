@@ -1,8 +1,10 @@
 """Checks that the CEL rules of a CustomResourceDefinition compile, and are within Kubernetes' cost limits.
 
 `check_schemas` calls it. A rule's estimated cost is multiplied by the number of times that it can run on one
-object. A `node` is the compiled schema of a value. The messages are Kubernetes'. The `budget` is another
-limit: that on the CPU time of this check itself, in "steps" of about a microsecond.
+object. A `node` is the compiled schema of a value. The error messages follow Kubernetes' wording.
+
+The argument `budget` is unrelated to those costs. It limits the CPU time that this check itself may take, in
+"steps" of about a microsecond.
 """
 
 from typing import Final
@@ -33,7 +35,7 @@ _ADVICE: Final = (
 
 def check_rules(errors: FieldErrors, root: SchemaNode, path: str, budget: ValidationBudget) -> None:
     """Checks all rules of a structural schema."""
-    # Fail at once if compiling all rules would exceed the budget. This charges nothing yet.
+    # Fail at once if compiling all rules would exceed the budget. `require` only compares, and uses up none.
     budget.require(steps_to_compile(root))
     check = _RuleChecker(errors, root, budget)
     check.visit(root, path, max_count=1, uncorrelatable_path="")
@@ -71,9 +73,9 @@ class _RuleChecker:
 
         max_count: how often the node's value can occur in one object. None if an enclosing list or map has no
             size limit.
-        uncorrelatable_path: the path of the outermost enclosing list that is not of the type map, or "". The
-            items of such a list cannot be matched with their old values, so no rule within an item can use
-            `oldSelf`.
+        uncorrelatable_path: the path of the outermost enclosing list whose x-kubernetes-list-type is not
+            "map", or "". The items of such a list cannot be matched with their old values, so no rule within
+            an item can use `oldSelf`.
         """
         # `has_rules` also covers the descendants, whereas `rules` are only the node's own.
         if node is None or not node.has_rules:
@@ -105,20 +107,18 @@ class _RuleChecker:
             )
             return
         if max_count is None:
-            # Assume a request that is full of the smallest possible values, each followed by a comma.
+            # No size limit is declared, so use the worst case: how often the shortest JSON of this type, plus
+            # a comma, fits into the largest allowed request.
             max_count = cel.REQUEST_BYTES_MAX // (of_type.min_json_size + 1)
-        # `compiled.rule` is the rule as it was written, and its `field_path` is the optional `fieldPath`.
-        # `compiled.program` and `compiled.message` are its compiled `rule` and `messageExpression`.
         for rule_path, compiled in with_paths(path, compiled_rules(node, is_root, self._budget)):
-            self._check_field_path(node, compiled.rule.field_path, f"{rule_path}.fieldPath")
-            self._check_program(compiled.program, compiled.rule.rule, rule_path, "rule", max_count)
+            # The entry of x-kubernetes-validations as the user wrote it. `compiled.program` is compiled from
+            # its `rule`, and `compiled.message` from its `messageExpression`.
+            entry = compiled.rule
+            self._check_field_path(node, entry.field_path, f"{rule_path}.fieldPath")
+            self._check_program(compiled.program, entry.rule, rule_path, "rule", max_count)
             if compiled.message is not None:
                 self._check_program(
-                    compiled.message,
-                    compiled.rule.message_expression,
-                    rule_path,
-                    "messageExpression",
-                    max_count=1,
+                    compiled.message, entry.message_expression, rule_path, "messageExpression", max_count=1
                 )
             self._check_old_self(compiled, rule_path, uncorrelatable_path)
 

@@ -1,8 +1,8 @@
 """Compacts the history of an external etcd cluster, as kube-apiserver does.
 
 Orchestra can keep its objects in etcd instead of its own key-value store. The leader among the masters
-(control plane servers) then runs this module. It keeps the amount of history that a `Retention` specifies: at
-least `revisions` revisions, unless their values exceed `value_bytes`.
+(control plane servers) then runs this module. A `Retention` has two limits on the history: keep the last
+`revisions` revisions, or fewer if the values written in them total more than `value_bytes`.
 """
 
 import asyncio
@@ -36,16 +36,16 @@ class CompactionPlanner:
         self._revision = revision
         self._bytes = 0
         # Samples of (`_revision`, `_bytes`), ascending.
-        self._marks: deque[tuple[int, int]] = deque([(revision, 0)])
+        self._samples: deque[tuple[int, int]] = deque([(revision, 0)])
 
     def wrote(self, revision: int, value_bytes: int) -> None:
         """Records that `value_bytes` more were written, and that the store has reached `revision`."""
         self._revision = revision
         self._bytes += value_bytes
-        marked_revision, marked_bytes = self._marks[-1]
-        has_many_revisions = revision - marked_revision >= max(self._retention.revisions // 100, 1)
-        if has_many_revisions or self._bytes - marked_bytes >= self._retention.value_bytes // 100:
-            self._marks.append((revision, self._bytes))
+        sampled_revision, sampled_bytes = self._samples[-1]
+        has_many_revisions = revision - sampled_revision >= max(self._retention.revisions // 100, 1)
+        if has_many_revisions or self._bytes - sampled_bytes >= self._retention.value_bytes // 100:
+            self._samples.append((revision, self._bytes))
 
     def plan(self) -> int | None:
         """Returns the revision to compact to, or None if no compaction is due.
@@ -57,22 +57,22 @@ class CompactionPlanner:
         if self._revision - self._compacted > keep + max(keep // 10, 1):
             return self._revision - keep
         limit = self._retention.value_bytes
-        if self._bytes - self._marks[0][1] <= limit:
+        if self._bytes - self._samples[0][1] <= limit:
             return None
-        fitting = [revision for revision, total in self._marks if self._bytes - total <= limit // 2]
+        fitting = [revision for revision, total in self._samples if self._bytes - total <= limit // 2]
         return fitting[0] if fitting and fitting[0] > self._compacted else None
 
     def compacted(self, revision: int) -> None:
         """Records a compaction."""
         self._compacted = max(self._compacted, revision)
-        while len(self._marks) > 1 and self._marks[1][0] <= revision:
-            self._marks.popleft()
+        while len(self._samples) > 1 and self._samples[1][0] <= revision:
+            self._samples.popleft()
 
 
 class EtcdCompactor:
     """Watches etcd's writes, and compacts when the planner says so.
 
-    A former leader that still runs it does no harm, because all masters keep the same amount of history.
+    It does no harm if an old and a new leader both run this for a while, because they use the same limits.
     """
 
     def __init__(self, store: EtcdStore, retention: Retention | None = None) -> None:
@@ -86,7 +86,7 @@ class EtcdCompactor:
             try:
                 await self._follow(backoff)
             except Compacted:
-                # Another client has compacted past our watch, so it keeps less history than we do.
+                # The revision that the watch needed next is gone. Start a new watch after the back-off.
                 log.info("another client has compacted etcd")
             except StoreUnavailable as error:
                 log.info("cannot watch etcd, retrying", why=error)

@@ -1,4 +1,4 @@
-"""The pause program: PID 1 of a container's PID namespace, as in Kubernetes' pause container.
+"""The pause program, an idle PID 1 for a container's PID namespace. It resembles Kubernetes' /pause.
 
 It only waits. It ignores SIGCHLD, so the kernel reaps orphans in the namespace; and when it is killed, the
 kernel kills everything else there. It dies with its parent, the spawner (the process that starts the node's
@@ -17,7 +17,7 @@ from collections.abc import Callable
 
 NAME = "orchestra-pause"
 
-# The machine code for each architecture does this, with ppoll where there is no pause:
+# The machine code for each architecture does the following. aarch64 has no pause(2), and calls ppoll(2).
 #
 #     chdir("/proc/self/fdinfo"); chroot("."); capset(none);
 #     prctl(PR_SET_NO_NEW_PRIVS, 1); prctl(PR_SET_DUMPABLE, 0); prctl(PR_SET_PDEATHSIG, SIGKILL);
@@ -67,8 +67,11 @@ def program(machine: str) -> bytes:
     identity = b"\x7fELF" + bytes([2 if is_64_bit else 1, 1, 1]) + bytes(9)
     head = struct.pack(
         "<HHIQQQIHHHHHH" if is_64_bit else "<HHIIIIIHHHHHH",
+        # e_type, e_machine, e_version, e_entry, e_phoff, e_shoff, e_flags, e_ehsize, e_phentsize, e_phnum,
+        # and three zeros for the absent section headers.
         2, elf_machine, 1, _ADDRESS + start, head_size, 0, flags, head_size, segment_size, 1, 0, 0, 0,
     )  # fmt: skip
+    # The program header: Elf64_Phdr or Elf32_Phdr in elf(5), which differ in the position of p_flags.
     segment = (
         struct.pack("<IIQQQQQQ", 1, _READ_AND_RUN, 0, _ADDRESS, _ADDRESS, size, size, 0x1000)
         if is_64_bit
@@ -105,8 +108,8 @@ def start(path: str, fallback: Callable[[], None]) -> int:
                 path, [NAME], {}, file_actions=close, setsigmask=(), setsigdef=reset, setsid=True
             )
         except NotImplementedError:
-            # conda's Python lacks setsid here. A process group of its own is enough to keep the pause process
-            # and the spawner from getting the signals that are sent to each other's group.
+            # Some builds of Python, such as conda's, do not support `setsid=True`. A new process group is
+            # enough: a signal to the spawner's group then misses the pause process, and vice versa.
             return os.posix_spawn(
                 path, [NAME], {}, file_actions=close, setsigmask=(), setsigdef=reset, setpgroup=0
             )

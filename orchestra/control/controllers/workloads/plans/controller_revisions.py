@@ -1,8 +1,8 @@
 """Decides which ControllerRevision holds a workload's pod template, and which old revisions to delete.
 
 These pure functions serve the StatefulSet and DaemonSet controllers, through
-`workloads/controller_revisions.py`. A revision has the hash of its template at the end of its name and in the
-label REVISION_LABEL ("controller-revision-hash"), and `hash_of` reads it from there.
+`workloads/controller_revisions.py`. A revision has the hash of its template in the label REVISION_LABEL
+("controller-revision-hash") and at the end of its name. `hash_of` reads the label or, without one, the name.
 """
 
 from collections.abc import Callable, Container, Sequence
@@ -19,7 +19,7 @@ from orchestra.objects.workloads.controller_revisions import (
 from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import apps, core
 
-# A revision is named OWNER-HASH. As in Kubernetes, the owner's name is shortened to this length for that.
+# A revision is named OWNER-HASH. As in Kubernetes, OWNER is the owner's name, cut off at this length.
 _PREFIX_LENGTH_MAX = 223
 
 
@@ -28,7 +28,7 @@ def revision_for_template(
     history: Sequence[apps.ControllerRevision],
     is_taken: Callable[[str], bool],
 ) -> apps.ControllerRevision:
-    """Returns the revision for the owner's template, as it should be stored.
+    """Returns the revision for the owner's current template, which the caller then creates or updates.
 
     It is a copy of a matching revision in `history` (oldest first), or else a new one, which has no uid. It
     gets the highest revision number, and the owner's change-cause annotation. `is_taken` returns whether a
@@ -78,7 +78,7 @@ def revisions_to_delete(
     """Returns the old revisions that exceed the limit. A negative limit keeps all.
 
     `history` is sorted oldest first. Its last revision must stay, and so must those whose names or hashes are
-    in `in_use`. These do not count towards the limit.
+    in `in_use`. Only the other revisions count towards the limit.
     """
     unused = [r for r in history[:-1] if r.metadata.name not in in_use and hash_of(r) not in in_use]
     return unused[: max(0, len(unused) - limit)] if limit >= 0 else []

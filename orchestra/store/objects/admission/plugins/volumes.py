@@ -46,7 +46,7 @@ class DefaultStorageClass(LookupPlugin["storage.PersistentVolumeClaim"]):
 
     async def mutate(self, request: "Request[storage.PersistentVolumeClaim]") -> None:
         claim = request.obj
-        # A claim that names a volume does not lack a class, because it gets that of the volume.
+        # `lacks_class` is false if the claim names a class (even "") or, unlike in Kubernetes, a volume.
         if lacks_class(claim):
             name = default_class(await self._lookups.get_all(request, STORAGE_CLASS))
             if name:
@@ -57,7 +57,7 @@ class StorageProtection(Plugin):
     """Adds the finalizer that prevents the deletion of an object while it is in use."""
 
     kinds = tuple(_PROTECTIONS)
-    # The plugin applies only to API requests, and not to Orchestra's own writes.
+    # Run only for requests from API clients, and not for objects that the control plane itself creates.
     needs_caller = True
 
     async def mutate(self, request: Request) -> None:
@@ -79,8 +79,8 @@ class ClaimResize(LookupPlugin["storage.PersistentVolumeClaim"]):
         if storage_bytes(claim.spec.resources.requests) <= current_bytes:
             return
         if old.status.phase != "Bound":
-            # This raises for a write through Kubernetes' REST API. A write through Orchestra's own gRPC API
-            # only gets a warning, to stay compatible with Orchestra 0.4.0, which did not have this check.
+            # This raises Forbidden if the write came through the Kubernetes REST API. A client of Orchestra's
+            # own gRPC API only gets a warning, because the earlier release 0.4.0 allowed such a write.
             request.refuse_if_strict("Only bound persistent volume claims can be expanded")
         name = storage_class_name_of(claim)
         storage_class = await self._lookups.get(request, STORAGE_CLASS, name) if name else None
