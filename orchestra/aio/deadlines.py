@@ -1,4 +1,4 @@
-"""A cheaper `asyncio.timeout` for hot paths, such as every REST request, where all timeouts are equally long.
+"""A cheaper `asyncio.timeout` for hot paths that always use the same duration, such as REST requests.
 
 `asyncio.timeout` schedules and cancels a timer for each `with` block. Here all blocks share one timer.
 """

@@ -1,8 +1,7 @@
 """Parses the PEM data in CertificateSigningRequests and ClusterTrustBundles.
 
-It also decides which requests for a client certificate the signer that is built into the masters (the control
-plane servers) accepts. The validation of these two kinds and the admission and authorization checks of
-signing requests use it.
+Orchestra's masters (the control plane servers) can sign client certificates themselves. `client_refusal`
+decides which requests they sign. Validation, admission and authorization use this module.
 """
 
 from collections.abc import Sequence
@@ -38,7 +37,7 @@ class CertificateRequest(NamedTuple):
     names: tuple[str, ...]
     # The subject's organizations, which stand for the user's groups.
     groups: tuple[str, ...]
-    # The subject's alternative names.
+    # The subject alternative names (SANs), such as DNS names and IP addresses.
     hosts: tuple[str, ...]
     key: CertificatePublicKeyTypes
 

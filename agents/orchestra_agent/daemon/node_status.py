@@ -25,7 +25,8 @@ class NodeStatus:
 
     capacity, allocatable: the quantity of each resource, by its name.
     pressure_conditions: returns MemoryPressure and similar conditions.
-    images: returns the node's images, given the IP address at which it serves them to other nodes.
+    images: returns the node's images. Its argument is the node's IP address, from which other nodes may
+        download some of these images.
     """
 
     def __init__(
@@ -55,23 +56,26 @@ class NodeStatus:
         """Returns the first message of a session. `instance` is a random id of this agent process."""
         settings = self.settings
         now_ns = self._clock.wall_ns()
-        # The name of the way in which the runtime isolates containers. NAMESPACES means Linux namespaces.
+        # "namespaces" (NAMESPACES) if containers get Linux namespaces, or "host" if they are plain processes.
         isolation = self._runtime.isolation
         cgroups = self._runtime.cgroups
         message = wire.Register(
             name=settings.name,
             instance=instance,
-            # If this agent dies, the process that runs its containers (the spawner) tells the master.
+            # Says that if this agent dies, the separate process that starts its containers notifies the
+            # master. The master waits briefly for that before it counts the node as lost.
             attended=True,
-            # On request, this agent keeps reporting the usage of pods that have a HorizontalPodAutoscaler.
+            # The next three announce requests that this agent supports. The master may ask it to keep
+            # reporting the resource usage of certain pods, for HorizontalPodAutoscalers.
             follows_loads=True,
             # The master may send a pod's ServiceAccount token together with the pod.
             takes_tokens=True,
+            # The master may ask for the logs of the node itself.
             serves_node_logs=True,
             features=core.NodeFeatures(supplementalGroupsPolicy=True),
             runtime_handlers=self._runtime_handlers(),
-            # A random id of the agent's data directory, stored in it. It lets the master tell a restarted
-            # agent from a second agent with the same node name.
+            # `node_tag` is a random number that is stored in the agent's data directory, so it survives
+            # restarts. With it, the master tells a restarted agent from a second one with the same node name.
             home=str(SpawnerFiles(settings.data_dir).node_tag()),
             labels=facts.labels(settings.name, isolation, cgroups.version, settings.labels),
             node_info=facts.system_info(isolation),
@@ -118,7 +122,7 @@ class NodeStatus:
         )
 
     def _runtime_handlers(self) -> list[core.NodeRuntimeHandler]:
-        """Returns the default handler, whose name is empty, and `runc`, which is containerd's name for it."""
+        """Returns the default handler (""), and the same under the name `runc`, as on a containerd node."""
         features = core.NodeRuntimeHandlerFeatures(
             recursiveReadOnlyMounts=self._runtime.isolation == NAMESPACES,
             userNamespaces=not self._runtime.unsupported.user_namespaces,

@@ -45,8 +45,8 @@ class PodRegistry:
     """
 
     def __init__(self, supervisor: Supervisor) -> None:
-        # Runs each worker as a named task, and restarts it after a crash. Its `forget` does not cancel a
-        # task: it only drops the task's record once the task has ended.
+        # Runs each worker as a named task, and restarts it after a crash. `forget(name)` lets the task run to
+        # its end, and then removes it from the supervisor's list.
         self._supervisor = supervisor
         # Each pod is either in `_workers` or in `_packed`.
         self._workers: dict[str, PodWorker] = {}
@@ -141,6 +141,7 @@ class PodRegistry:
         self._workers[worker.uid] = self._active[worker.uid] = worker
         suffix = f"/{next(self._serials)}" if worker.uid in self._task_names else ""
         name = self._task_names[worker.uid] = f"pod/{worker.uid}{suffix}"
+        # The supervisor reports `queue_length` in its status.
         self._supervisor.start(name, worker.run, queue_length=lambda: len(worker.mailbox))
         return worker
 
@@ -178,9 +179,10 @@ class PodRegistry:
     async def stop_all(
         self, grace_s: float, matches: Callable[[PodWorker], bool] = lambda worker: True
     ) -> None:
-        """Stops and removes the matching pods, without waiting until their Services stop routing to them.
+        """Stops and removes the matching pods.
 
-        It returns after at most `grace_s` + CLEANUP_SECONDS, even if some pods are left.
+        It skips the "drain", in which Orchestra normally waits until Services no longer route to a pod. It
+        returns after at most `grace_s` + CLEANUP_SECONDS, even if some pods are left.
         """
         self.unpack()
         for worker in filter(matches, self):

@@ -25,12 +25,13 @@ _ERROR_CODES: Final = {code.to_bytes(4, "big"): code for code in ErrorCode}
 class ControlFrames:
     """Validates and answers one connection's control frames, and applies them to its `Sender`.
 
-    `client` is whether this side is the client. With `may_stall`, it announces through Orchestra's own
-    setting MAY_STALL that it may be too busy to answer pings. An unanswered ping is then no reason for the
-    server to close the connection.
+    `client` is whether this side is the client. A client with `may_stall` sends MAY_STALL, a setting that
+    Orchestra adds to HTTP/2. It asks the server to keep the connection open even if pings go unanswered,
+    because the client may be too busy to answer them.
 
-    `sender` has the open streams, the flow-control windows and the bytes to write (`output`). Each entry of
-    `sender.events` is (kind, stream, value, whether the stream has ended); see `stream.py`.
+    `sender` has the open streams, the flow-control windows and the bytes to write (`output`). Notifications
+    for the connection's user are appended to `sender.events`, as (kind, stream or None, data that depends on
+    the kind, whether the stream has ended). The kinds, such as READY and PONG, are defined in `stream.py`.
     """
 
     def __init__(
@@ -45,10 +46,11 @@ class ControlFrames:
         self.peer_may_stall = False
         # The highest ID of a stream that the peer has opened.
         self.last_peer_stream_id = 0
-        # A ping that arrives soon after the previous acknowledgment is acknowledged late. This slows down
-        # clients that ping after every response, and so saves system calls. These are the delay in seconds,
-        # the payload of the delayed ping (or b""), and the time until which a new ping is delayed.
+        # Some gRPC clients ping after each response, to measure bandwidth. Acknowledging each ping at once
+        # would double the system calls per RPC. So a ping that arrives within this time of the previous
+        # acknowledgment is acknowledged this much later.
         self._ping_delay_seconds = limits.ping_delay_seconds
+        # The payload of the ping whose acknowledgment is being delayed, or b"".
         self._delayed_ping = b""
         self._delays_pings_until = 0.0
         # Whether the peer's first SETTINGS frame has arrived.
@@ -96,6 +98,7 @@ class ControlFrames:
             raise ConnectionFailure(ErrorCode.FRAME_SIZE_ERROR, "a SETTINGS frame has the wrong size")
         self._overhead.charge(FRAME_COST)
         if flags & ACK:
+            # Our INITIAL_WINDOW_SIZE takes effect only now.
             self._sender.settings_acknowledged()
             return
         for setting, value in struct.iter_unpack(">HI", payload):
@@ -104,6 +107,7 @@ class ControlFrames:
         if not self._is_ready:
             self._is_ready = True
             self._sender.events.append((READY, None, None, False))
+        # A larger INITIAL_WINDOW_SIZE may have unblocked queued data.
         self._sender.send_pending()
 
     def _apply_setting(self, setting: int, value: int) -> None:
@@ -111,7 +115,7 @@ class ControlFrames:
         self._overhead.charge(FRAME_COST)
         if setting == frames.HEADER_TABLE_SIZE:
             if value < frames.HEADER_TABLE_BYTES_DEFAULT:
-                # Our HPACK encoder never uses the dynamic table, but must confirm that it has shrunk.
+                # Our HPACK encoder never uses the dynamic table, but must still announce a smaller size (0).
                 self._sender.disable_header_table()
         elif setting == frames.ENABLE_PUSH:
             if value > (0 if self._client else 1):
@@ -177,7 +181,7 @@ class ControlFrames:
         If a ping is already being delayed, both are acknowledged at once. A delay causes a PING_DELAYED
         event, whose value is the seconds after which its handler must call `answer_ping`.
         """
-        # The connection stores the current time in the limiter before it parses input.
+        # `now` is the time at which the connection began to parse the current input.
         now = self._overhead.now
         should_delay = now < self._delays_pings_until and not self._delayed_ping
         self.answer_ping(now)
@@ -220,7 +224,7 @@ class ControlFrames:
             raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "GOAWAY with a stream ID")
         if len(payload) < 8:
             raise ConnectionFailure(ErrorCode.FRAME_SIZE_ERROR, "a GOAWAY frame has the wrong size")
-        # The cost grows with the number of streams, because the handler of the event visits all of them.
+        # Handling the GOING_AWAY event takes a pass over all open streams, so the cost grows with them.
         self._overhead.charge(FRAME_COST + len(self._sender.streams) // 8)
         # From now on, this side may open no new streams.
         self._sender.going_away = True

@@ -1,16 +1,16 @@
 """Updates a user's kubeconfig when `orchestra up` or `orchestra fleet` creates or removes a cluster.
 
 `up` runs a cluster on this machine, and `fleet` on other machines over SSH. When a cluster is removed
-permanently, its entries are removed, as kind and minikube do. If they were left behind, and a new cluster
-takes its place, they get the new CA certificate and credentials. Only entries that `orchestra config
-kubeconfig` has written are touched. No failure here stops the calling command: it is passed to `report`.
+permanently, its entries are removed, as kind and minikube do. If a new cluster replaces one whose entries
+still exist, they get the new CA certificate and credentials. Only entries that `orchestra config kubeconfig`
+has written are touched. Failures do not stop the command: they are shown to the user through `report`.
 
 `Entries` are a kubeconfig's cluster, user and context of one name. A "master" is a control plane server. A
 "profile" is a private file with credentials, which the entries' credential plugin reads.
 
-The entries' `Origin` records how they got their credentials: from a master on this machine (`local_master`),
-or from a `context` in Orchestra's own configuration file. `Origin.masters` has the addresses that the user
-passed to `orchestra config kubeconfig --master`, if any.
+The entries' `Origin` records where their credentials came from. It has either `local_master`, the address of
+a master on this machine, or `context`, the name of a context in Orchestra's own configuration file (not the
+kubeconfig). `Origin.masters` has the addresses given to `orchestra config kubeconfig --master`, if any.
 """
 
 import base64
@@ -49,7 +49,7 @@ class KnownCluster(NamedTuple):
 
     # The addresses of its masters.
     masters: Sequence[str]
-    # The fleet's context in Orchestra's own configuration file, or "" for a cluster of `orchestra up`.
+    # For a cluster of `orchestra fleet`: its context in Orchestra's own configuration file. Otherwise "".
     context: str = ""
 
 
@@ -65,7 +65,7 @@ async def renew_entries(cluster: KnownCluster, credentials: Credentials, report:
                 if await _is_current(old, client, masters):
                     continue
                 built = await build_entries(client, credentials, masters, old.name, origin, report)
-            # This leaves the file's current context unchanged, and returns notes for the user.
+            # With `use=False`, the file's current-context stays as it is. The result is notes for the user.
             remarks = merge_into(file, built.entries, use=False)
         except OrchestraError as error:
             report(f'warning: the context "{old.name}" in {file} may be that of an earlier cluster: {error}')
@@ -164,17 +164,22 @@ async def _is_current(entries: Entries, client: "Client", masters: Sequence[str]
     """Whether the entries trust the CA of the client's cluster, and name a server that belongs to it."""
     profile = saved_profiles().get(_profile_path(entries))
     if (await client.whoami()).name == UNSECURED.name:
-        # Only a cluster without access control and TLS reports this user. Entries for such a cluster either
-        # have no CA, or name a TLS proxy on this machine, because kubectl runs a credential plugin only over
-        # TLS. `own_key` is that proxy's private key, which only the profiles of such clusters have.
-        is_trusted = bool(profile.own_key) if profile else "certificate-authority-data" not in entries.cluster
+        # The cluster has no access control, and serves plain HTTP. Entries that were written for an earlier
+        # cluster with TLS do not fit it.
+        if profile:
+            # kubectl runs a credential plugin only over TLS, so the entries name a TLS proxy on this machine.
+            # The profile has a private key for that proxy only if it was written for a cluster without TLS.
+            is_trusted = bool(profile.own_key)
+        else:
+            is_trusted = "certificate-authority-data" not in entries.cluster
     else:
         is_trusted = _trusts_one_of(entries, await client.authorities())
-    # `cluster_address` is an address that always leads to a working master, or "" if the cluster has none.
+    # `cluster_address` is the address of a load balancer or virtual IP for the masters, or "".
     servers = {*masters, (await client.version()).cluster_address}
-    # With `orchestra up`, `cluster_address` is a load balancer on this machine, which moves to a new port if
-    # its old one is taken. The entries may then still name the old port.
+    # `orchestra up` runs such a load balancer on this machine, and gives it a new port if its old one is
+    # taken. The entries may then still name the old port.
     has_moved = not profile and is_loopback(_server(entries)) and _server(entries) not in servers
+    # Entries without an origin (from Orchestra 0.5.0) are only checked for trust.
     return is_trusted and not (has_moved and entries.origin)
 
 

@@ -1,15 +1,21 @@
 """Lists the possible connections between a source and a destination, for `orchestra can-reach`.
 
 That command tells whether the NetworkPolicies ("policies") allow a connection. An "end" (`TrafficEndpoint`)
-is a single network peer, and `end.node` is the name of its node. Its `Role` is POD, a node's ingress PROXY, a
-node's DNS server, anything else in a NODE's own network namespace, or OUTSIDE. As a destination, DNS_ENDPOINT
-is a placeholder for the DNS server of the client's node.
+is a source or a destination, and `end.node` is the name of its node. Its `Role` is one of these:
+
+    POD         a pod
+    PROXY, DNS  the Ingress proxy and the DNS server that Orchestra runs on each node
+    NODE        any other process in a node's own network namespace
+    OUTSIDE     an address outside of the cluster
+
+The destination DNS_ENDPOINT is a placeholder for the DNS server of the source's node.
 
 A "target" is an end and a port at which the connection arrives, through its `service` if it has one. Its
-`version` is an IP version, or 0 for any. If the client dials a node port or a hostPort, the target's `entry`
-is the pair (end of the dialed node, dialed port). Nodes translate addresses on the way, so the egress and the
-ingress policies may see different connections. A node's "gateway" is its own address in the pod network,
-which it uses as the source of translated connections.
+`version` is an IP version, or 0 for any. If the client connects to a node port or a hostPort, the target's
+`entry` is a pair: the end for the node to which the client connects, and that port.
+
+Nodes translate addresses on the way, so the egress and the ingress policies may see different connections. A
+node's "gateway" is its own address in the pod network, which it uses as the source of translated connections.
 
 Ends that no policy can distinguish are evaluated once, so that two large workloads cost as little as two
 pods.
@@ -97,16 +103,16 @@ class PathFinder:
             raise OrchestraError(
                 f"the policies tell more than {PAIRS_MAX} pairs of pods apart: name single pods"
             )
-        for source_group, others in product(source_groups, target_groups):
+        for source_group, target_group in product(source_groups, target_groups):
             # Prefer two different pods as representatives, because a pod always reaches itself.
-            pairs = list(product(source_group[:2], others[:2]))
+            pairs = list(product(source_group[:2], target_group[:2]))
             source, target = next((pair for pair in pairs if pair[0] != pair[1].end), pairs[0])
             if target.end == DNS_ENDPOINT:
                 target = replace(target, end=self._gateways.get(source.node, DNS_ENDPOINT))
             for each in _versions(source, target, version):
                 sent = PolicyConnection(source, target.end, target.protocol, target.port, each)
                 for leaving, seen_source in self._translations(sent, target):
-                    yield Path(source_group, others, leaving, replace(sent, source=seen_source))
+                    yield Path(source_group, target_group, leaving, replace(sent, source=seen_source))
 
     def _equivalence_key(self, end: TrafficEndpoint, distinct_nodes: Container[str] = ()) -> Hashable:
         """Returns a value that is equal for ends that the policies treat alike.
@@ -133,9 +139,9 @@ class PathFinder:
             # A node port or hostPort of another node. A client pod's address is masqueraded as its node's.
             entry, port = target.entry
             if source.role is Role.POD:
-                source = host_endpoint(
-                    self._nodes.get(source.node) or core.Node(metadata=meta.ObjectMeta(name=source.node))
-                )
+                node = self._nodes.get(source.node) or core.Node(metadata=meta.ObjectMeta(name=source.node))
+                # This is an end with the role NODE and the node's InternalIP addresses.
+                source = host_endpoint(node)
             leaving = replace(sent, destination=entry, port=port)
             if entry.node == pod.node:
                 yield leaving, source
@@ -169,13 +175,13 @@ class PathFinder:
         if source.node == pod.node or node is None:
             yield source
         elif any(ip_address(each).is_loopback for each in source.addresses):
-            # Nodes with loopback addresses share one machine (`orchestra up`). So the client is on the pod's
-            # machine, and the pod sees the connection as coming from its own node.
+            # A node has a loopback address if `orchestra up` runs all nodes on one machine. The client is
+            # then on the pod's machine, and the pod sees the gateway of its own node as the source.
             yield self._gateway(pod.node)
         else:
-            # This condition's reason names how the node reaches other nodes' pods. "Mixed" means that some
-            # routes are direct and others use a tunnel, in which the source is the gateway address.
-            # "UserNamespace" means that the node runs without root, with its pods in a separate network.
+            # Orchestra gives each Node a POD_NETWORK condition, whose reason says how it reaches other nodes'
+            # pods. With "VXLAN" (a tunnel) and "UserNamespace" (a rootless node), the source is the gateway
+            # address. "Mixed" means that some routes use a tunnel and others are direct.
             routing = next((each.reason for each in node.status.conditions if each.type == POD_NETWORK), "")
             is_tunnelled = is_translated or not address or routing in ("VXLAN", "UserNamespace")
             if not is_tunnelled:
@@ -185,7 +191,8 @@ class PathFinder:
 
     def _gateway(self, node: str) -> TrafficEndpoint:
         """Returns an end that is named after the node, and has the node's gateway addresses."""
-        return TrafficEndpoint(Role.NODE, node, node, self._gateways.get(node, DNS_ENDPOINT).addresses)
+        addresses = self._gateways.get(node, DNS_ENDPOINT).addresses
+        return TrafficEndpoint(Role.NODE, name=node, node=node, addresses=addresses)
 
 
 def _group_by(items: Iterable[T], key_of: Callable[[T], Hashable]) -> list[list[T]]:

@@ -1,9 +1,9 @@
 """Implements `orchestra rebalance`, which evicts pods that the scheduler would now place on a better node.
 
-It resembles Kubernetes' descheduler, and is useful after a node has been offline. A "move" is the planned
-eviction of one pod, with the nodes on which its replacement is expected. A pod's "owner" is its controller,
-such as a ReplicaSet. The command carries out one move at a time, and plans again from the new state after
-each.
+It resembles Kubernetes' descheduler, and is useful after a node has been offline. A node is better if it
+spreads a workload's pods more evenly, or is clearly less loaded. A "move" is the planned eviction of one pod,
+with the nodes on which its replacement is expected. A pod's "owner" is its controller, such as a ReplicaSet.
+The command carries out one move at a time, and plans again from the new state after each.
 
 A `Session` has one command's parsed flags, its API client and its output. `ChangePrinter` knows the --dry-run
 mode, and marks the lines that it prints in a dry run. A `WorkloadReader` fetches a "workload", which is an
@@ -57,8 +57,8 @@ async def _plan_moves(
     owners = [each for each in owners if each.metadata.uid not in skipped_owner_uids]
     budgets = (await client.list(POD_DISRUPTION_BUDGET, namespace)).items if honors_budgets else []
     policies = []
-    # NetworkPolicies matter because a pod that one selects needs a node that can enforce it. The API servers
-    # of Orchestra 0.4.0 do not have this kind, and RBAC roles from that time do not allow listing it.
+    # A pod that a NetworkPolicy selects needs a node that can enforce it. In a cluster of Orchestra 0.4.0,
+    # this kind does not exist (BadRequest). An RBAC role written for that release omits it (Forbidden).
     with suppress(BadRequest, Forbidden):
         policies = (await client.list(NETWORK_POLICY, namespace)).items
     pods = (await client.list(POD, "")).items
@@ -67,7 +67,7 @@ async def _plan_moves(
         term.HasField("namespaceSelector") for pod in pods for term in affinity_terms(pod.spec)
     )
     namespaces = (await client.list(NAMESPACE, "")).items if needs_labels else []
-    # `plan_moves` yields None between the steps of its computation, as points at which a caller may pause.
+    # `plan_moves` also yields None now and then, to let a caller run other tasks. That is not needed here.
     return filter(None, plan_moves(nodes, pods, owners, budgets, policies=policies, namespaces=namespaces))
 
 
@@ -81,11 +81,12 @@ async def _evict(session: Session, move: Move, reader: WorkloadReader) -> str:
     """Evicts the pod of a move. Returns "" if it is evicted, and otherwise the reason why it stays."""
     metadata = move.pod.metadata
     reason = ""
-    # It tries three times, because a disruption budget's status may not count the previous replacement yet.
+    # Retry, because a disruption budget refuses the eviction until its status shows that the replacement of
+    # the previously evicted pod is ready.
     for delay_seconds in (0, 0.2, 2):
         await asyncio.sleep(delay_seconds)
         workload = await reader.read()
-        # A workload can spare a pod if it is settled (see `_carry_out`) and has more than one replica.
+        # `can_spare_one` means that spec.replicas is at least 2, and exactly that many pods exist, all ready.
         if workload is None or not workload.can_spare_one:
             return "its pods have changed"
         try:
@@ -103,10 +104,9 @@ async def _carry_out(session: Session, move: Move) -> str:
     Returns "" if the replacement is on one of the expected nodes, and otherwise the reason why the move
     failed.
     """
-    # `move.owner` is the controller's object, whereas this is a reference to it, by kind, name and uid.
-    owner = owner_of(move.pod)
-    assert owner is not None
-    reader = WorkloadReader(session.client, kind_of(move.owner), owner)
+    owner_reference = owner_of(move.pod)
+    assert owner_reference is not None
+    reader = WorkloadReader(session.client, kind_of(move.owner), owner_reference)
     if reason := await _evict(session, move, reader):
         return reason
     session.print_line(_describe_move(move))

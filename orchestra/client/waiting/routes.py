@@ -59,13 +59,13 @@ class RouteCheck(NamedTuple):
 async def wait_for_route(
     client: "Client", ingress: networking.Ingress, route: IngressRoute, seconds: float, address: str = ""
 ) -> RouteCheck:
-    """Requests a route until it answers, until waiting cannot help, or for `seconds`.
+    """Requests a route repeatedly until the application answers, for at most `seconds`.
 
-    It connects to `address`, by default the first address in the Ingress's status. Raises: ApiError.
+    It gives up early on a failure that a retry would not fix, such as a 502. It connects to `address`, by
+    default the first address in the Ingress's status. Raises: ApiError.
     """
     now = asyncio.get_running_loop().time
-    # The pause between requests doubles from about 10 ms up to 250 ms.
-    backoff = Backoff(10, 250)
+    backoff = Backoff(initial_ms=10, limit_ms=250)
     metadata = ingress.metadata
     began = now()
     while True:
@@ -80,7 +80,7 @@ async def wait_for_route(
             status, why_not, may_change = await _request(address or addresses[0], port, route)
         if status == 404:
             may_change = now() < began + _ROUTE_LOAD_SECONDS
-        # Waiting does not help if the Ingress reports a problem with the host's certificate.
+        # Orchestra issues certificates for Ingresses. If the Ingress reports that this has failed, give up.
         if why_not == NO_CERTIFICATE and failed_certificate(ingress, route.host):
             may_change = False
         if not may_change or now() >= began + seconds:
@@ -98,9 +98,10 @@ async def _warnings_of(client: "Client", ingress: networking.Ingress) -> list[st
         events = await client.list(EVENT, metadata.namespace, fields=f"involvedObject.uid={metadata.uid}")
     except Forbidden:
         return []
-    # An Event with the reason Served cancels all earlier warnings.
-    warnings = {each.reason: each.message for each in unresolved_warnings(events.items, "Served")}
-    # NotServed means that no node serves any Ingress, which makes the other problems irrelevant.
+    # The ingress controller records a Served Event when all problems are gone, so older warnings are skipped.
+    current = unresolved_warnings(events.items, recovery_reason="Served")
+    warnings = {each.reason: each.message for each in current}
+    # NotServed means that no node accepts HTTP, or none accepts HTTPS. That warning hides the others.
     return [warnings["NotServed"]] if "NotServed" in warnings else list(warnings.values())
 
 
@@ -137,7 +138,8 @@ async def _request(address: str, port: int, route: IngressRoute) -> tuple[int, s
                 return 0, NO_CERTIFICATE, True
             path = quote(route.path, safe="/%:@!$&'()*+,;=")
             writer.write(f"GET {path} HTTP/1.1\r\nHost: {route.host}\r\nConnection: close\r\n\r\n".encode())
-            found = re.fullmatch(rb"HTTP/1\.\d (\d{3})", await reader.readexactly(12))
+            status_line_start = await reader.readexactly(len(b"HTTP/1.1 200"))
+            found = re.fullmatch(rb"HTTP/1\.\d (\d{3})", status_line_start)
     except TimeoutError:
         return 0, NO_ANSWER, False
     except (OSError, EOFError):
@@ -167,5 +169,5 @@ async def _has_certificate(writer: asyncio.StreamWriter, host: str) -> bool:
     return False
 
 
-# An alias for programs that use the name of an earlier release.
+# The former name of RouteCheck, kept for backward compatibility.
 Outcome = RouteCheck

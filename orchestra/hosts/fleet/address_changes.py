@@ -1,15 +1,17 @@
 """Repairs a cluster after its masters' machines have got new IP addresses, for example from DHCP.
 
 `orchestra fleet up`, which installs a cluster on the hosts that an inventory file lists, calls it. Masters
-(the control plane) know each other by address, and agents (one on each node) remember the masters' addresses.
-Both are restarted over SSH with a temporary flag in their settings that gives them the new addresses:
-`initial-cluster` for a master, and `master` for a node agent. MASTER and AGENT name these two services of a
-host, and `configure` writes a service's settings file. `fleet.cluster` queries the running cluster.
+(the control plane) know each other by address, and node agents remember the masters' addresses. Both are
+restarted over SSH with an extra command-line flag that has the new addresses: `initial-cluster` for a master,
+and `master` for an agent. The flag is removed again afterwards. MASTER and AGENT name these two services of a
+host, and `configure` writes the file with a service's flags (its settings).
 
-`fleet.remotes` has all hosts, and `fleet.working` those on which this command has not failed so far. A host's
-`installed` describes the installation that is on the host now, and its `desired_*` methods return what the
+`fleet.cluster` queries the running cluster. `fleet.remotes` has all hosts. `run_on_each` works on hosts in
+parallel. If one fails, it shows the error and continues with the others. `fleet.working` has the hosts that
+have not failed.
+
+A host's `installed` describes what is installed on it now, and its `desired_*` methods return what the
 inventory asks for. `has_joined` says whether the host's master or agent has joined the cluster.
-`run_on_each` works on hosts in parallel. If one fails, it shows the error and continues with the others.
 """
 
 from orchestra.base.addresses import API_PORT, PEER_PORT, host_port
@@ -24,7 +26,8 @@ from orchestra.objects.pods.readiness import is_ready
 async def readdress_masters(fleet: FleetOperation) -> bool:
     """Restarts the masters whose machines have new addresses, and returns whether there were any.
 
-    They restart together, because the health of none can be checked until a majority is back.
+    They restart in parallel, because a restarted master cannot become healthy until a majority of the masters
+    can reach each other again.
     """
     # `has_moved` means that the host's master advertises an address that its machine no longer has.
     moved = [each for each in fleet.working if each.has_moved]
@@ -34,8 +37,8 @@ async def readdress_masters(fleet: FleetOperation) -> bool:
     async def restart(remote: RemoteHost) -> None:
         remote.show_step(f"moving its master from {remote.installed.address} to {remote.address}")
         address = host_port(remote.address, API_PORT)
-        # Only the addresses change here: `initial-cluster`, and the master's own `listen`, `advertise` and
-        # `peer-listen`. A later step of `fleet up` applies other settings, with a rollback on failure.
+        # `desired_address_settings` returns the flags `listen`, `advertise` and `peer-listen`. Only addresses
+        # change here. A later step of `fleet up` applies other settings, with a rollback on failure.
         settings = {
             **remote.installed.settings[MASTER],
             **remote.desired_address_settings(),
@@ -62,7 +65,7 @@ async def redirect_agents(fleet: FleetOperation, *, all_agents: bool) -> None:
     """Restarts agents with the masters' current addresses. Their pods keep running.
 
     Without `all_agents`, it restarts only those that are stopped or whose node is not Ready. Such an agent
-    may have been offline while the masters moved, and then knows no working address.
+    may have been offline while the masters' addresses changed, and then knows no working address.
     """
     agents = [each for each in fleet.working if each.installed.has_joined(AGENT)]
     ready = await _ready_nodes(fleet) if agents and not all_agents else set()

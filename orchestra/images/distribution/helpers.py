@@ -15,7 +15,7 @@ from typing import Final
 from orchestra.aio.waiting import run_to_completion
 from orchestra.images.distribution.endpoints import Login
 from orchestra.images.distribution.errors import error_text_of
-from orchestra.images.distribution.logins import canonical_host, own_helper, own_logins
+from orchestra.images.distribution.logins import canonical_host, user_credential_helper, user_logins
 from orchestra.images.oci.documents import load_object, member
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import DOCKER_HUB
@@ -38,10 +38,8 @@ async def saved_logins(host: str, repository: str, warn: Callable[[str], None]) 
     """
     logins: list[Login] = []
     try:
-        # `own_logins` and `own_helper` read this user's config.json: the credentials that are saved in it,
-        # and the name of the helper for this registry.
-        logins = own_logins(host, repository)
-        if name := own_helper(host):
+        logins = user_logins(host, repository)
+        if name := user_credential_helper(host):
             login = await _query_helper(name, host)
             # A Login is a tuple of strings, which are all empty if the helper has no credentials.
             if any(login):

@@ -19,11 +19,12 @@ from orchestra.images.oci.references import DOCKER_HUB
 T = TypeVar("T")
 DOCKER_HUB_SERVER: Final = "registry-1.docker.io"
 _BYTES_MAX: Final = 1 << 20
+# The most credentials that are returned for one repository.
 _LOGINS_MAX: Final = 5
 
 
 def canonical_host(host: str) -> str:
-    """Returns a registry's host in lower case, with Docker Hub's three names mapped to one."""
+    """Returns a registry's host in lower case. The aliases of Docker Hub are replaced by DOCKER_HUB."""
     return DOCKER_HUB if host.lower() in ("index.docker.io", DOCKER_HUB_SERVER) else host.lower()
 
 
@@ -41,6 +42,11 @@ def login_of(entry: Mapping[str, Any]) -> Login:
     return Login(username, password, identity, member(entry, "registrytoken", str))
 
 
+def _parse_config(config: bytes) -> dict[str, Any]:
+    """Parses a JSON object. Raises: FormatError, with a message such as "it is larger than 1048576 bytes"."""
+    return load_object(config, what="it", bytes_max=_BYTES_MAX)
+
+
 def logins_in(config: bytes, host: str, repository: str) -> list[Login]:
     """Returns the credentials in `config` that match a repository, the most specific first.
 
@@ -48,32 +54,31 @@ def logins_in(config: bytes, host: str, repository: str) -> list[Login]:
 
     Raises: FormatError.
     """
-    # `load_object` parses JSON. "it" is the subject of its error messages, as in "it is larger than ...".
-    document = load_object(config, "it", _BYTES_MAX)
+    document = _parse_config(config)
     entries = member(document, "auths", dict) or document
     keys = [key for key in entries if _matches(key, canonical_host(host), repository)]
     logins = (login_of(member(entries, key, dict)) for key in sorted(keys, key=_split, reverse=True))
-    # `any` drops the logins whose fields are all empty.
-    return list(filter(any, logins))[:_LOGINS_MAX]
+    # A Login is a tuple of strings. Those whose strings are all empty are dropped.
+    return [login for login in logins if any(login)][:_LOGINS_MAX]
 
 
-def own_logins(host: str, repository: str) -> list[Login]:
+def user_logins(host: str, repository: str) -> list[Login]:
     """Returns the matching credentials that `docker login` has saved for this user. Raises: FormatError."""
-    return _read_own(lambda config: logins_in(config, host, repository))
+    return _read_user_config(lambda config: logins_in(config, host, repository))
 
 
-def own_helper(host: str) -> str:
+def user_credential_helper(host: str) -> str:
     """Returns the name of this user's credential helper for a registry, or "". Raises: FormatError."""
 
     def helper_in(config: bytes) -> str:
-        document = load_object(config, "it", _BYTES_MAX)
+        document = _parse_config(config)
         by_host = {_split(key)[0]: name for key, name in string_map(document, "credHelpers").items()}
         return by_host.get(canonical_host(host), member(document, "credsStore", str))
 
-    return _read_own(helper_in)
+    return _read_user_config(helper_in)
 
 
-def _read_own(parse: Callable[[bytes], T]) -> T:
+def _read_user_config(parse: Callable[[bytes], T]) -> T:
     """Parses this user's config.json. A missing or empty file has no settings."""
     path = Path(os.environ.get("DOCKER_CONFIG") or os.path.expanduser("~/.docker"), "config.json")
     try:

@@ -6,7 +6,7 @@ A piece is a blob or a manifest, stored in a file that is named by its digest. I
 A master is a control plane server, and may consist of several processes that share these files. "The store"
 is the cluster's key-value database, which replaces etcd and is usually on the same disk.
 
-Except for `path`, the synchronous methods block. A master calls them through `RegistryDisk.run`.
+The synchronous methods that access files block, so a master calls them through `RegistryDisk.run`.
 """
 
 import asyncio
@@ -33,7 +33,8 @@ T = TypeVar("T")
 FOLDER: Final = "registry"
 CHUNK_BYTES: Final = 1 << 20
 BLOB_BYTES_MAX: Final = 32 << 30
-# A draft is synced after this many bytes, because the store's own fsync may have to wait for all dirty pages.
+# A draft is synced after this many bytes. Otherwise its unwritten data could pile up in the page cache, and
+# delay the store's next fsync on the same disk.
 _UNSYNCED_BYTES_MAX: Final = 16 << 20
 
 
@@ -73,8 +74,8 @@ class PartialFile:
         reserve = reserved_bytes(usage.total)
         if usage.free - len(data) < reserve:
             raise OSError(errno.ENOSPC, f"its last {reserve >> 20} MiB are for the store: free some space")
-        # A master's machine is often a node too. This raises ENOSPC if the data would bring the disk close to
-        # the default thresholds at which a node evicts pods.
+        # The master's machine may also run pods. This raises ENOSPC if the data would leave so little free
+        # space that a node with default settings would be close to evicting them.
         DiskBudget(self.path.parent).check(len(data))
         with self.path.open("r+b") as file:
             file.seek(self.size)
@@ -116,8 +117,8 @@ class RegistryDisk:
         # asyncio's default executor.
         self._threads = ThreadPoolExecutor(4, "registry")
         self._lock = threading.Lock()
-        # Whether drafts of an earlier run remain to be removed, which happens before the first new draft. The
-        # child processes of a master set this to False, and leave the removal to their parent.
+        # Whether to delete all existing drafts, as leftovers from before a restart, before creating the first
+        # one. A master's child processes set this to False, because the other processes' drafts are in use.
         self.has_old_drafts = True
 
     async def run(self, work: Callable[..., T], *arguments: Any) -> T:
@@ -140,7 +141,7 @@ class RegistryDisk:
             raise
 
     def path(self, digest: str) -> Path:
-        """Returns the path that a piece has or would have."""
+        """Returns the path that a piece has or would have. Raises: FormatError for a malformed digest."""
         return self._pieces / check_digest(digest)
 
     def drop_old_drafts(self) -> None:

@@ -29,16 +29,17 @@ async def restore_on_trial(file: Path, key_file: Path, data_dir: Path) -> list[s
     # This writes the data directory of a new Raft cluster whose only member is named "trial". `SystemDisk` is
     # the real file system. `info.keys` is the number of entries in the backup.
     info = restore_backup(SystemDisk(), file, data_dir, single_member("trial"))
-    # `restored_keys` loads the key file, and raises if the file lacks the keys that this backup needs. The
-    # result is None for a cluster without authentication, which has no encryption keys.
+    # `store_in_backup` reads the backup's entries into memory.
+    # `restored_keys` loads the key file, and raises if it lacks the encryption keys that the backup needs. It
+    # returns None if the cluster has no authentication, since such a cluster encrypts nothing.
     keys = restored_keys(store_in_backup(file), key_file) or MasterKeys()
     member = await Member.open(data_dir, "trial")
     try:
-        # Count at the backup's revision, because leases begin to expire once the store runs. The range from
-        # "\0" to "\0" means all entries, as in etcd.
+        # Count at the backup's revision, because entries with a TTL (an etcd lease) begin to expire once the
+        # store runs. The range from "\0" to "\0" means all entries, as in etcd.
         everything = await member.store.range(Range(b"\0", b"\0", revision=info.revision, count_only=True))
-        # `prefixes` returns the store key prefixes of the resources that are encrypted at rest: Secrets, and
-        # any others that the cluster is configured to encrypt, which `keys.trust` lists.
+        # `keys.trust` has the cluster's security settings, including which resources besides Secrets are
+        # encrypted at rest. `prefixes` returns the store key prefixes of Secrets and of those resources.
         encrypted = [await member.store.range(Range(each, prefix_end(each))) for each in prefixes(keys.trust)]
     finally:
         await member.close()
@@ -51,7 +52,7 @@ async def restore_on_trial(file: Path, key_file: Path, data_dir: Path) -> list[s
 
 def _can_decrypt(secret: KeyValue, keyring: Keyring) -> bool:
     """Returns whether a stored value can be decrypted with the keyring, or is not encrypted at all."""
-    # An encrypted value names its encryption key by a number that starts at 1.
+    # An encrypted value names its encryption key by a number that starts at 1. It is 0 for plain text.
     if number := key_number(secret.value):
         try:
             decrypt_value(secret, keyring.secret_keys[number - 1])

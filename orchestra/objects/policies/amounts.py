@@ -1,8 +1,8 @@
 """Exact quantities by resource name, for the arithmetic of ResourceQuotas and LimitRanges.
 
 `meta.Quantity` is the API's protobuf message, which holds a text such as "500m". `Quantity` is the parsed
-number: `nanos` is the amount in billionths, and `value()` in whole units. It also has a format for printing.
-`Quantity(nanos)` and `quantity_of` give the decimal format (M, G), and `quantity_of_bytes` the binary one.
+number: `nanos` is the amount in billionths, and `value()` rounds it up to whole units. It also has a format
+for printing: decimal (M, G) from `Quantity(nanos)` and `quantity_of`, or binary from `quantity_of_bytes`.
 """
 
 from collections.abc import Mapping
@@ -37,10 +37,10 @@ def _quantity(name: str, amount: int) -> Quantity:
 
 
 def in_shortest_format(amount: Quantity) -> Quantity:
-    """Returns the amount in binary format (Mi, Gi) if that is exact and shorter, and otherwise in decimal.
+    """Returns the amount in a format that depends only on its value, so that equal amounts print the same.
 
-    This is for sums, which inherit the format of their first nonzero term: 1Gi + 1G is binary, but 1G + 1Gi
-    is decimal. After this function, equal amounts always print the same.
+    The format is binary (Mi, Gi) if the amount is at least 1Mi and that format is exact and shorter, and
+    otherwise decimal. Without this, the format of a sum would depend on the order of its terms.
     """
     decimal = Quantity(amount.nanos)
     binary = quantity_of_bytes(amount.value())

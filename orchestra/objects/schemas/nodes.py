@@ -64,7 +64,7 @@ class Constraints:
     maxProperties: int | None = None
     minProperties: int | None = None
     enum: tuple[Any, ...] = ()
-    # For fast lookup, each non-null value of the enum in a hashable form that is equal for equal JSON.
+    # The non-null values of `enum`, each converted by `hashable_key`, for fast lookup.
     enum_keys: frozenset[Any] = frozenset()
     allOf: tuple["SchemaNode", ...] = ()
     anyOf: tuple["SchemaNode", ...] = ()
@@ -132,7 +132,7 @@ class SchemaNode:
         self.map_type = "granular"
         # None if it has no default. Copy it before adding it to an object.
         self.default: Any = None
-        # The size of the default (see `values.weight`), which is about the number of JSON values in it.
+        # The size of the default: the number of JSON values in it, plus one for every 32 characters of text.
         self.default_weight = 0
         # The name and node of each property that has a default, or has a descendant with one.
         self.properties_with_defaults: tuple[tuple[str, SchemaNode], ...] = ()
@@ -142,8 +142,9 @@ class SchemaNode:
         self.has_rules = False
         self.constraints = NO_CONSTRAINTS
         self.rules: tuple[ValidationRule, ...] = ()
-        # A cache that `programs.py` fills at first use. The key is whether the node is used as the schema of
-        # a whole API object, for which the CEL variable `self` also has apiVersion, kind and metadata.
+        # `rules` as CEL programs, which `programs.py` compiles at first use. The key is True if the node is
+        # the schema of a whole API object, where `self` in CEL also has apiVersion, kind and metadata, and
+        # False if it is the schema of an ordinary field. A shared node may be used in both ways.
         self.compiled_rules: dict[bool, tuple[CompiledValidationRule, ...]] | None = None
 
     def child(self, name: str) -> "SchemaNode | None":
@@ -187,6 +188,7 @@ def _build(props: Props) -> SchemaNode:
                 node.items = compile_node(value.schema)
             case "additionalProperties":
                 node.map_values = compile_node(value.schema) if value.HasField("schema") else None
+                # `allows` is true for `additionalProperties: true`.
                 node.allows_additional = value.allows or node.map_values is not None
             case "default":
                 # `value_of` parses the JSON text, and `normalized` turns numbers such as 1.0 into integers.

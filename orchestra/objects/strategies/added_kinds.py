@@ -12,15 +12,15 @@ from orchestra.objects.syntax.tree import DOCUMENT_VALUES_MAX
 class CustomStrategy(Strategy[ApiObject]):
     """The strategy for custom resources.
 
-    Any change outside of the metadata increments the generation, except a write of the `status` subresource.
+    A change outside of `metadata` increments the generation, unless it is made through `/status`.
     """
 
     has_generation = True
     update_requires_resource_version = True
     # The fields of the metadata that a write of the `status` subresource may also change: none.
     metadata_writable_via_status = ()
-    # The maximum number of JSON values in an object. Custom objects may have as many as the parser accepts in
-    # one document, which is more than most built-in kinds may have.
+    # The most strings, numbers, lists and other JSON values that one object may contain, at any depth. This
+    # is the parser's own limit for a document. Most built-in kinds have a lower one.
     values_max = DOCUMENT_VALUES_MAX
 
 

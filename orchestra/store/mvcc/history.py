@@ -5,8 +5,8 @@ old revision can be read by undoing the events after it. Keys that do not change
 
     revision 5: put a=1      events [5 put a=1 (previous: none)]
     revision 6: delete a     events [5 put a=1, 6 delete a (previous: a=1)]
-    read a at 5              the first event of a after 5 is that of 6; its previous state is a=1
-    compact 6                events [6 delete a] without the previous state: 5 can no longer be read
+    read a at 5              the next event of a is the delete at 6, whose previous state a=1 is the answer
+    compact 6                events [6 delete a (previous: dropped)]; revision 5 can no longer be read
 
 `revision_index.py` indexes the events for such reads.
 """
@@ -16,7 +16,7 @@ from collections.abc import Iterator, Sequence
 
 from orchestra.store.mvcc.model import Event
 
-# One call of `since` scans at most this many times `limit` events, however few of them match.
+# One call of `since` scans at most this many batches of about `limit` events, even if few events match.
 _SCANS_MAX = 16
 
 
@@ -98,8 +98,8 @@ class EventHistory:
     def revision_within(self, value_bytes: int, dropped_max: int | None = None) -> int:
         """Returns the oldest revision to compact to so that the remaining values fit into `value_bytes`.
 
-        Only the oldest `dropped_max` events are considered. If dropping them is not enough, it returns the
-        revision that follows the last of them.
+        `dropped_max` limits the work of one compaction. If more events than that would have to be dropped,
+        it returns the revision after that of the oldest `dropped_max` events, and the values do not fit yet.
         """
         revision = self.revision_of(0)
         remaining_bytes = self.value_bytes

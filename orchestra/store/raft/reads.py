@@ -5,18 +5,20 @@ majority has answered that round, it knows that it was still the leader, and ret
 forwards its reads to the leader. With the setting `lease_reads`, the leader skips the round while it has a
 "lease": a confirmation so recent that no other leader can have been elected since.
 
-`RaftCore` and `output.py` call these functions. The queues are in `state.reads`. On the leader, a read is
-`waiting` for the next round, and then `confirming` until a majority has answered that round. On a follower,
-it is in `to_forward`, and then in `forwarded` until the leader responds. Results are collected in `answers`
-as `ReadState(id, index)`, where an index of None means that the read has to be requested again. Source:
-Ongaro's Raft thesis, §6.4 (read index) and §6.4.1 (leases).
+`RaftCore`, the Raft state machine, drives these functions. The queues are in `state.reads`. On the leader, a
+read is `waiting` for the next round, and then `confirming` until a majority has answered that round. On a
+follower, it is in `to_forward`, and then in `forwarded` until the leader responds. Results are collected in
+`answers` as `ReadState(id, index)`, where an index of None means that the read has to be requested again.
+Source: Ongaro's Raft thesis, §6.4 (read index) and §6.4.1 (leases).
 
-`state.node` is this member's id, and `frm` is the member id of a message's sender. NO_NODE is the id of no
-member. In the leader's queues, it stands in place of the sender for the leader's own reads.
+`state.node` is this member's id, `frm` is the id of a message's sender, and NO_NODE is the id of no member.
+The leader queues a follower's read as (frm, id), and a read of its own as (NO_NODE, id).
+`state.log.configuration` says which members are voters.
 
-The `id` of a read is chosen by the caller of `RaftCore.read_index`. A follower forwards all its queued reads
-in one `ReadRequest`, which has a "request id" of its own. The leader treats that request as one read, with
-the request id as its `id`. Time is counted in ticks, and `election_ticks` is the election timeout.
+The `id` of a read is chosen by the caller of `RaftCore.read_index`. A follower sends one `ReadRequest` for
+all its queued reads. It numbers that message with a "request id", and remembers which reads it stands for.
+The leader sees only one read, whose `id` is the request id. Time is counted in ticks, and `election_ticks` is
+the election timeout.
 """
 
 from orchestra.store.raft.model import (
@@ -30,15 +32,14 @@ from orchestra.store.raft.model import (
 from orchestra.store.raft.quorum import reached_by_majority, vote_result
 from orchestra.store.raft.state import RaftState
 
-# A follower's first request id is one of this many random values, so that late responses to requests from
-# before a restart match no new request.
+# A follower's request ids count up from a random start, so that a late response to a request from before a
+# restart matches no new request. The high 32 bits are random, and the low 31 bits are the counter.
 _FIRST_ID_CHOICES = 1 << 32
-# The random value is shifted by this many bits, which leaves room for the ids that follow it.
 _REQUEST_COUNTER_BITS = 31
 # A follower waits this many election timeouts for the leader's response.
 _ANSWER_TIMEOUTS = 10
-# A lease ends this many ticks before an election timeout, because the followers' ticks happen at other
-# moments, and may be slightly faster.
+# A lease lasts one election timeout minus this many ticks. The margin is needed because the members do not
+# tick in step, so a follower's election timeout may expire slightly earlier than the leader expects.
 _LEASE_MARGIN_TICKS = 2
 
 
@@ -118,7 +119,7 @@ def flush_reads(state: RaftState) -> None:
         reads.to_forward = []
     if not reads.waiting or not state.has_committed_own_term:
         return
-    # This member is the sole voter if its own vote is a majority.
+    # `vote_result` is True if the given votes, here only this member's own, are a majority.
     is_sole_voter = vote_result(state.log.configuration, {state.node: True})
     if is_sole_voter or _has_lease(state):
         waiting, reads.waiting = reads.waiting, []
@@ -164,8 +165,8 @@ def send_heartbeat(state: RaftState, node: int) -> None:
 def tick_reads(state: RaftState) -> None:
     """Answers forwarded reads without an index if the leader has not responded in time.
 
-    A response takes up to three round trips: one to the leader, and up to two rounds of heartbeats. So the
-    timeout is much longer than for a heartbeat.
+    A response takes up to three round trips: one to the leader, the round of heartbeats that is in progress,
+    and the read's own round. So the timeout is much longer than for a heartbeat.
     """
     reads = state.reads
     expired_tick = state.now_tick - _ANSWER_TIMEOUTS * state.settings.election_ticks

@@ -1,8 +1,8 @@
 """Serves `orchestra logs` and `kubectl logs` on a node: selects a container's log file, and streams it.
 
-`dispatcher.py` calls `push_log` with a gRPC call to the master (the API server), which relays the log to the
-client. A `PodWorker` runs one pod on this node, and has its state and its directory. A container's `plan`
-holds the settings from its manifest.
+The node agent opens a streaming gRPC call to the master (the API server), and `push_log` writes the log to
+it. The master relays the log to the client. A `PodWorker` runs one pod on this node, and has its state and
+its directory. A container's `plan` holds the settings from its manifest.
 
 A *run* is one start of a container; runs are numbered from 1, and each has its own log. Every chunk carries a
 *position*, with which a client can resume after its connection has broken.
@@ -46,13 +46,13 @@ def query_of(options: api.LogOptions, wall_ns: int, *, tty: bool = False) -> Log
     elif options.HasField("since_time"):
         since = _format_timestamp(ns_of(options.since_time))
     return LogQuery(
-        options.follow,
-        options.tail_lines if options.HasField("tail_lines") else -1,
-        since,
-        options.timestamps,
-        options.limit_bytes if options.HasField("limit_bytes") else -1,
-        tty,
-        at,
+        follow=options.follow,
+        tail_lines=options.tail_lines if options.HasField("tail_lines") else -1,
+        since=since,
+        timestamps=options.timestamps,
+        limit_bytes=options.limit_bytes if options.HasField("limit_bytes") else -1,
+        tty=tty,
+        at=at,
     )
 
 
@@ -96,10 +96,10 @@ async def push_log(call: Call, request: wire.OpenLog, worker: PodWorker) -> None
     """Sends a container's log, as fast as the client reads. Raises: LogFailure."""
     state = _state_of(worker, request.options.container)
     name = state.plan.name
-    # `runs_of` returns the N of each of the container's files N.log. The first run's file is 0.log if the
-    # logs are kept in the kubelet's layout, as in /var/log/pods (offset 1), and otherwise 1.log (offset 0).
+    # A run's log is named N.log, where N is the run's number minus `log_offset` (0 or 1).
+    file_numbers = runs_of(worker.directory.logs / name)
     offset = worker.directory.log_offset
-    runs = [number + offset for number in runs_of(worker.directory.logs / name)]
+    runs = [number + offset for number in file_numbers]
     # A run that is still starting has no log yet, so the previous run's log is the newest.
     wanted = state.run - 1 if request.options.previous or state.run not in runs else state.run
     if request.options.position:

@@ -22,8 +22,8 @@ from orchestra.aio.rpc.grpcio.keepalive_monitor import KeepaliveMonitor
 from orchestra.aio.rpc.limits import Keepalive
 from orchestra.base.errors import UsageError
 
-# The ping timeout that grpcio gets with `Keepalive.allows_pauses`. It is long, so that grpcio keeps a
-# suspended peer connected. KeepaliveMonitor closes dead connections much sooner.
+# The ping timeout that grpcio gets with `Keepalive.allows_pauses`. It is so long that grpcio's own check is
+# in effect turned off. KeepaliveMonitor decides instead when a connection is dead.
 _PAUSE_MS_MAX: Final = 3_600_000
 # The key is (streams requests, streams responses).
 _MAKE_HANDLER: Final[Mapping[tuple[bool, bool], Callable[..., Any]]] = {
@@ -48,7 +48,8 @@ class GrpcioServer:
     ) -> None:
         handlers = _Handlers(methods, keepalive)
         if keepalive.allows_pauses:
-            # A method may have keep-alive settings of its own, which replace the server's.
+            # Each RPC method may override the server's keep-alive settings, but grpcio has only one ping
+            # interval per server. It gets the shortest.
             interval_ms = min((method.keepalive or keepalive).interval_ms for method in methods.values())
             keepalive = keepalive._replace(interval_ms=interval_ms, timeout_ms=_PAUSE_MS_MAX)
         self._server = grpc.aio.server(
@@ -112,7 +113,7 @@ def _handler(method: Method, monitor: KeepaliveMonitor | None, keepalive: Keepal
 
 
 def _serializer(encode: Callable[[Any], bytes] | None) -> Callable[[Any], bytes] | None:
-    """Returns a serializer that passes `bytes` through unchanged."""
+    """Returns a serializer that calls `encode`, except for a response that is already encoded as `bytes`."""
     if encode is None:
         return None
 
@@ -146,7 +147,7 @@ class _ServedCall:
         """Returns None, because this server does not support TLS."""
 
     def origin(self) -> RequestOrigin:
-        """Returns a blank description of the call's connection, because grpcio does not expose that."""
+        """Returns a RequestOrigin without a socket, because grpcio does not expose the call's connection."""
         return RequestOrigin()
 
     def trailing_metadata(self) -> Metadata:
@@ -155,7 +156,8 @@ class _ServedCall:
     async def send_initial_metadata(self, metadata: Metadata) -> None:
         """Sends the headers, and finishes doing so even if the task is cancelled meanwhile.
 
-        gRPC cannot send a status while the headers are being sent: the caller would never get one.
+        Otherwise the handler could end while the headers are being sent. grpcio cannot send the call's final
+        status during that time, so the client would never get it.
         """
         self._has_sent_headers = True
         sending = asyncio.ensure_future(self._context.send_initial_metadata(metadata))

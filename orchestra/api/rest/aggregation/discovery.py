@@ -1,7 +1,6 @@
 """Merges aggregated APIs into the API discovery of the master (Orchestra's API server). It does no I/O.
 
 An aggregated API is a version of a group that an APIService delegates to an extension API server.
-`orchestra.api.rest.discovery` calls `merge_groups`, and `documents.py` calls `version_discovery`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -30,7 +29,8 @@ def merge_groups(
     omitted.
     """
     groups = {name: dict(versions) for name, versions in local_groups.items()}
-    # `is_proxied` says that the API's requests currently go to an extension server, not to the master itself.
+    # `is_proxied` is true for an aggregated API, with one exception: while the extension server of the
+    # metrics API is unavailable, the master serves that API itself.
     for spec in (each.spec for each in services.values() if is_proxied(each)):
         if only_group in (None, spec.group):
             groups.setdefault(spec.group, {})[spec.version] = None
@@ -40,7 +40,8 @@ def merge_groups(
 
         GROUP_ORDER is the order in which Kubernetes lists its own groups.
         """
-        # `priorities` returns an APIService's (groupPriorityMinimum, versionPriority).
+        # `priorities` returns (groupPriorityMinimum, versionPriority) from the APIService of that name, or
+        # fixed values for a built-in API or one without an APIService.
         highest = max(priorities(f"{version}.{name}", services)[0] for version in groups[name])
         return -highest, (*GROUP_ORDER, name).index(name), name
 

@@ -23,7 +23,8 @@ class StreamChannel:
     def __init__(self, send: Callable[[bytes, bool], Awaitable[None]]) -> None:
         self._send = send
         self._is_closed = False
-        # The bytes that the client has sent. A `Pipe` is a buffer in memory.
+        # The bytes that the client has sent. A `Pipe` is a buffer in memory, which accepts bytes even when it
+        # `is_full`.
         self.inbox = Pipe()
         # Set when the client has aborted the stream.
         self.reset = asyncio.Event()
@@ -50,7 +51,7 @@ class MultiplexedConnection(Protocol):
     """A client connection that carries channels."""
 
     async def listen(self) -> None:
-        """Fills the channels' inboxes until the client closes the connection, and then ends the inboxes."""
+        """Fills the channels' inboxes until the client closes the connection. Their readers then get EOF."""
         ...
 
     async def close(self) -> None:
@@ -76,9 +77,9 @@ async def serve(connection: MultiplexedConnection, work: Awaitable[None], grace_
 async def deliver(inbox: Pipe, data: bytes, keep_alive: Callable[[], Awaitable[None]]) -> None:
     """Puts a client's bytes into an inbox, and waits while the inbox is full.
 
-    Meanwhile nothing is read from the connection, so the client's pings get no answers. `keep_alive` is
-    called periodically to write to the connection instead. That write fails if the client has disconnected,
-    which would otherwise go unnoticed.
+    Meanwhile nothing is read from the connection, so a disconnect would go unnoticed, and the client's pings
+    get no answers. `keep_alive` is therefore called periodically. It writes to the connection, which fails if
+    the client has disconnected.
     """
     inbox.put(data)
     while inbox.is_full:

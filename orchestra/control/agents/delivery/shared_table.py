@@ -3,19 +3,18 @@
 An *agent* is the daemon on each node, and a *master* is a control plane server. Each agent has a *session* (a
 stream) with the *leader*, the master that runs the controllers.
 
-`rounds.py` records changes in the table, and the send queue of each session reads from it the changes that
-its agent lacks. An *update* is an object or its removal, encoded for agents. A change costs the same with any
-number of agents: it is recorded once, and replaces an earlier change of the same object. `seal` closes the
-changes so far into a *chunk*, and advances the table's *position*. An agent's position is that of the last
-chunk it was sent.
+Changes are recorded with `put`, once for all agents. A change replaces an earlier one of the same object. The
+send queue of each session reads the changes that its agent lacks. An *update* is an object or its removal,
+encoded for agents. `seal` closes the changes so far into a *chunk*, and advances the table's *position*. An
+agent's position is that of the last chunk it was sent.
 
 An agent that reconnects, perhaps to a new leader, sends its position as a *bookmark*. The bookmark has a
 store revision, so that the leader can send only the later changes. It also has a digest of the agent's
 objects. If that equals the table's digest, the agent is up to date, whatever its revision.
 
-A pod gets environment variables for the Services of its namespace, so their changes must reach a node before
-the pod does. Such changes can be sent before they are sealed, as *previews*. The *scope* of a change is the
-namespace of the pods that it must precede, or ALL_PODS.
+A pod gets environment variables for the Services of its namespace, so a node must learn of a new Service
+before it gets a pod that was created later. Such a change can be sent ahead of the pod without waiting for
+`seal`, as a *preview*. Its *scope* is the namespace of the pods that it must precede, or ALL_PODS.
 """
 
 from collections import OrderedDict, deque
@@ -25,9 +24,9 @@ from typing import Final, NamedTuple
 
 from orchestra.control.agents.delivery.shared_chunks import Chunk, SharedEntry, TablePosition
 
-# The revision given to shared objects without a resourceVersion: the cluster's network settings, and the tags
-# of the images in the built-in registry. It is newer than any bookmark, so they are sent in every new
-# session. The digest does not cover them.
+# The revision given to shared data without a resourceVersion: the cluster's network settings, and the tags in
+# Orchestra's built-in container image registry. It is newer than any bookmark, so that data is sent in every
+# new session. The digest does not cover it.
 ALWAYS_NEW: Final = 1 << 62
 # The scope of an object that must precede the pods of all namespaces.
 ALL_PODS: Final = ""
@@ -123,14 +122,14 @@ class SharedTable:
         return [self._changed[key].update for key in dict.fromkeys(keys[sent_count:])], len(keys)
 
     def record_list(self, revision: int) -> None:
-        """Records that an informer has listed at a revision, and so may have missed earlier removals."""
+        """Records an informer's LIST at a revision. A LIST does not show what was deleted before it."""
         self._removals_seen_after = max(self._removals_seen_after, revision)
 
     def seal(self, revision: int, drain_version: int) -> None:
         """Closes the changes so far into a chunk. The arguments become fields of the new `TablePosition`.
 
-        The changes must include everything up to the store's `revision`. `drain_version` is only passed on to
-        `feeds/drains.py`, which uses it to tell which EndpointSlice changes an agent has received.
+        The changes must include everything up to the store's `revision`. `drain_version` is the sequence
+        number of the last EndpointSlice change that removed a ready endpoint. The table only stores it.
         """
         # For each changed object: its previous entry, if any, and its new entry.
         changes: list[tuple[SharedEntry | None, SharedEntry]] = []
@@ -158,7 +157,8 @@ class SharedTable:
     def bookmark(self, *, has_previews: bool) -> bytes:
         """Encodes the current position: the hash of the cluster's id, the revision, and the digest.
 
-        The digest is left out for an agent that has previews, because it would not match the agent's objects.
+        `has_previews` says that the agent has been sent changes that are not sealed yet. The digest is then
+        left out, because it describes the objects without those changes.
         """
         digest = b"" if has_previews else self.position.digest.to_bytes(_DIGEST_BYTES)
         return _hash(self.cluster.encode()) + self.position.revision.to_bytes(_REVISION_BYTES) + digest

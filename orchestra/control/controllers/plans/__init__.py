@@ -1,5 +1,5 @@
 """Pure helpers about pods and owner references that several controllers share.
 
-A *plan* is a controller's decision, computed by a pure function from cached objects. The plans of a single
-controller are beside that controller, for example in `workloads/plans`.
+The package is named `plans` because controllers use it to work out their changes before they write anything.
+Pure code that only one controller needs is beside that controller, for example in `workloads/plans`.
 """

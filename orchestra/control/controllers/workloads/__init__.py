@@ -1,9 +1,9 @@
 """The controllers of Deployments, ReplicaSets, ReplicationControllers, StatefulSets and DaemonSets.
 
 Each controller reads its objects from the informers' caches, decides what to change with a pure function in
-the package `plans`, and then writes the changes. `replica_sets` is the example to start from.
+the subpackage `plans`, and then writes the changes. Read `replica_sets` first, as an example.
 
 They share some modules with each other and with the Job controller. `dependents` finds, adopts and releases
 objects by their ownerReferences. `pod_control` creates and deletes pods. `backoff` delays the replacement of
-pods that end soon after their creation. `controller_revisions` keeps the history of templates.
+pods that terminate soon after their creation. `controller_revisions` keeps the history of pod templates.
 """

@@ -1,13 +1,13 @@
 """Lists and watches custom objects in the version that the client asks for.
 
-`ObjectStore` calls this module. The parameter `form` is the requested API version of the custom resource,
-such as v1beta1, as a `CustomVersion`. Objects are converted to that version before a field selector is
-applied to their content, because each version declares its own selectableFields.
+`ObjectStore` calls this module. A `CustomVersion` is one API version of a custom resource, such as v1beta1.
+Objects are converted to the requested version before a field selector is applied to their content, because
+each version declares its own selectableFields.
 
-`form.can_serve_unchanged(value)` tells whether stored bytes are already in that version, pruned and
-defaulted. Such objects are sent without being parsed. `form.stored` is the kind under which the objects of
-all versions are stored, and `form.serial` is a unique number for the version. A *served* object has been
-converted to `form`. The *content* of an object is all its fields other than the metadata.
+`version.can_serve_unchanged(value)` tells whether stored bytes are already in that version, pruned and
+defaulted. Such objects are sent without being parsed. `version.stored` is the `Kind`, the description of the
+custom resource that all its versions share. A *served* object has been converted to the requested version.
+The *content* of an object is all its fields other than the metadata.
 
 `Converter` converts objects between versions, if necessary through a webhook. A `KeyValue` is an entry of the
 key-value store. Its `value`, like that of a watch event, is the object's stored bytes.
@@ -48,59 +48,55 @@ class CustomReader:
         self._decoder = decoder
 
     def filter(
-        self, form: Any, namespace: str, labels: Selector | None, fields: FieldSelector | None
+        self, version: Any, namespace: str, labels: Selector | None, fields: FieldSelector | None
     ) -> Filter:
         """Returns the filter for a list, whose field selector may use selectableFields.
 
         Raises: BadRequest.
         """
-        metadata_selector, content_selector = selection.split(form, fields)
+        metadata_selector, content_selector = selection.split(version, fields)
         # `everything` is true for an empty selector. The Filter first applies the selectors for metadata,
         # and then lists only those of the matching objects that `refine` returns.
-        refine = (
-            None if content_selector.everything else partial(self._filter_by_content, form, content_selector)
-        )
-        return Filter(form.stored, namespace, labels, metadata_selector, refine)
+        filter_by_content = partial(self._filter_by_content, version, content_selector)
+        refine = None if content_selector.everything else filter_by_content
+        return Filter(version.stored, namespace, labels, metadata_selector, refine)
 
     async def _filter_by_content(
-        self, form: CustomVersion, selector: FieldSelector, kvs: Sequence[KeyValue]
+        self, version: CustomVersion, selector: FieldSelector, kvs: Sequence[KeyValue]
     ) -> list[KeyValue]:
         found: list[KeyValue] = []
         for batch in _batches(kvs):
-            pairs = zip(batch, await self._served(form, batch), strict=True)
+            pairs = zip(batch, await self._served(version, batch), strict=True)
             found += [kv for kv, obj in pairs if await _content_matches(obj, selector)]
         return found
 
-    async def encoded(self, form: Any, kvs: Sequence[KeyValue]) -> Sequence[bytes]:
-        """Returns stored objects as protobuf bytes for a client, in the version `form`.
+    async def encoded(self, version: Any, kvs: Sequence[KeyValue]) -> Sequence[bytes]:
+        """Returns stored objects as protobuf bytes for a client, in the requested version.
 
         Raises: InternalError.
         """
-        if all(form.can_serve_unchanged(kv.value) for kv in kvs):
+        if all(version.can_serve_unchanged(kv.value) for kv in kvs):
             # This sequence builds each object's bytes only when they are accessed.
-            return LazilyEncoded(form.stored, kvs)
+            return LazilyEncoded(version.stored, kvs)
         served: list[KeyValue] = []
         for batch in _batches(kvs):
-            pairs = zip(batch, await self._served(form, batch), strict=True)
+            pairs = zip(batch, await self._served(version, batch), strict=True)
             served += [
-                kv if form.can_serve_unchanged(kv.value) else _with_value_of(kv, obj) for kv, obj in pairs
+                kv if version.can_serve_unchanged(kv.value) else _with_value_of(kv, obj) for kv, obj in pairs
             ]
-        return LazilyEncoded(form.stored, served)
+        return LazilyEncoded(version.stored, served)
 
-    async def _served(self, form: CustomVersion, kvs: Sequence[KeyValue]) -> "list[custom.CustomObject]":
+    async def _served(self, version: CustomVersion, kvs: Sequence[KeyValue]) -> "list[custom.CustomObject]":
         if len(kvs) > 1:
             await asyncio.sleep(0)
-        kind: Kind[Any] = form.stored
-        return await self._converter.served([self._decoder.decode(kind, kv) for kv in kvs], form)
+        kind: Kind[Any] = version.stored
+        return await self._converter.served([self._decoder.decode(kind, kv) for kv in kvs], version)
 
 
 async def _content_matches(obj: "custom.CustomObject", selector: FieldSelector) -> bool:
     """Returns whether an object's content matches the selector. Large content is parsed in a thread."""
-    # The first argument says whether to use a thread.
-    return await run_in_thread_if_long(
-        estimate_work_bytes(obj.content) > OFFLOAD_THRESHOLD_BYTES,
-        partial(selection.matches_content, obj, selector),
-    )
+    is_long = estimate_work_bytes(obj.content) > OFFLOAD_THRESHOLD_BYTES
+    return await run_in_thread_if_long(is_long, partial(selection.matches_content, obj, selector))
 
 
 def _with_value_of(kv: KeyValue, obj: "custom.CustomObject") -> KeyValue:
@@ -115,15 +111,18 @@ def _batches(kvs: Sequence[KeyValue]) -> Iterator[Sequence[KeyValue]]:
 class ConvertingWatch(ObjectWatch[Any]):
     """A watch whose events are converted to one version. Iterating raises InternalError if that fails.
 
-    Each converted event is cached in the original event's `versions`, so that other watchers of that version
-    reuse it. `initial` says whether to begin with events for the existing objects. If it is None, the watch
-    does so when `revision` is 0.
+    All watchers share the same event objects. Each event has a dictionary, `versions`, that caches its
+    converted copies by `version.serial`, a unique number. `with_object` makes such a copy: it replaces an
+    event's type and the bytes of its object.
+
+    `store` is the key-value store. `initial` says whether to begin with events for the existing objects. If
+    it is None, the watch does so when `revision` is 0.
     """
 
     def __init__(
         self,
         converter: Converter,
-        form: Any,
+        version: Any,
         store: GuardedStore,
         decoder: ObjectDecoder,
         namespace: str,
@@ -133,17 +132,17 @@ class ConvertingWatch(ObjectWatch[Any]):
         initial: bool | None,
         cache: WatchCache | None,
     ) -> None:
-        metadata_selector, self._content_selector = selection.split(form, fields)
+        metadata_selector, self._content_selector = selection.split(version, fields)
         super().__init__(
             store,
             decoder,
-            Filter(form.stored, namespace, labels, metadata_selector),
+            Filter(version.stored, namespace, labels, metadata_selector),
             revision,
             initial,
             cache,
         )
         self._converter = converter
-        self._form = form
+        self._version = version
         # A batch that has been read but not yet converted. It is kept so that a cancelled read loses nothing.
         self._pending_batch: ObjectBatch | None = None
         # The watch's revision before that batch.
@@ -165,14 +164,14 @@ class ConvertingWatch(ObjectWatch[Any]):
         return replace(batch, events=events)
 
     async def _served(self, events: Sequence[ObjectEvent[Any]]) -> list[ObjectEvent[Any]]:
-        form = self._form
-        serial = self._form.serial
+        version = self._version
+        serial = self._version.serial
         cached = [
-            each if form.can_serve_unchanged(each.value) else (each.versions or {}).get(serial)
+            each if version.can_serve_unchanged(each.value) else (each.versions or {}).get(serial)
             for each in events
         ]
         missing = [each.obj for each, found in zip(events, cached, strict=True) if found is None]
-        converted = iter(await self._converter.served(missing, form))
+        converted = iter(await self._converter.served(missing, version))
 
         def cache_converted(event: ObjectEvent) -> ObjectEvent:
             made = event.with_object(event.type, encode_for_storage(copy_of(next(converted))))
@@ -190,7 +189,7 @@ class ConvertingWatch(ObjectWatch[Any]):
         """
         earlier = [each.previous if each.type == "MODIFIED" else None for each in events]
         converted = iter(
-            await self._converter.served([obj for obj in earlier if obj is not None], self._form)
+            await self._converter.served([obj for obj in earlier if obj is not None], self._version)
         )
         found = []
         for event, previous in zip(served, earlier, strict=True):

@@ -1,8 +1,9 @@
-"""Translates the Gateway API's objects into proxy routes and into statuses, without I/O.
+"""Translates the Gateway API's objects into proxy configuration and into statuses, without I/O.
 
-The routes are for the reverse proxies that run on the nodes and serve the Gateways' traffic. The result for
-one object is called its plan. Start reading at `planner.py`, which records the objects that each plan has
-read through `inputs.py`, and computes again only the plans that a change affects. `gateways.py` and
-`routes.py` make the plans, and `statuses.py` turns them into the objects' statuses. `programmed.py` adds what
-depends on the nodes: a Gateway's addresses and its Programmed conditions.
+Orchestra runs reverse proxies on the nodes, which serve the Gateways' traffic. The result of translating one
+object is called its plan. `gateways.py` makes the plans of Gateways, and `routes.py` those of HTTPRoutes and
+GRPCRoutes. `statuses.py` turns plans into the objects' statuses. `programmed.py` adds what depends on the
+nodes: a Gateway's addresses and its Programmed conditions.
+
+Start reading at `planner.py`. When an object changes, it recomputes only the plans that depend on it.
 """

@@ -3,10 +3,11 @@
 Gateways are served by the HTTP proxy that Orchestra runs on the nodes. The planner turns the objects of the
 Gateway API, whose API group is GROUP, into the route table, which has the routing rules for that proxy.
 
-A plan is the result for one object: its routes and conditions. A plan reads other objects only through
-`PlanInputs`, which records each lookup as a fact. A fact is a tuple that names either an object, such as
-("Service", NAMESPACE, NAME), or a statement that another plan provides, such as "this ReferenceGrant permits
-that reference". When a fact changes, `planner.py` computes again the plans that depend on it.
+A plan is what the planner computes for one object, such as an HTTPRoute: its routing rules and its status
+conditions. The code that computes a plan reads other objects only through `PlanInputs`, which records each
+lookup as a fact. A fact is a tuple. It names either an object, such as ("Service", NAMESPACE, NAME), or
+something that an object declares ("provides"), such as one permission in a ReferenceGrant. When a fact
+changes, `planner.py` computes again the plans that depend on it.
 """
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
@@ -33,7 +34,7 @@ GRPC_ROUTE = "GRPCRoute"
 REFERENCE_GRANT = "ReferenceGrant"
 TLS_POLICY = "BackendTLSPolicy"
 ROUTE_KINDS: Final = (HTTP_ROUTE, GRPC_ROUTE)
-# The fact on which a plan depends if it has asked whether the cluster has a pool of load-balancer addresses.
+# The fact that `PlanInputs.has_pool` records.
 POOL_FACT: Final[Fact] = ("pool",)
 
 
@@ -121,18 +122,19 @@ class ClusterLookups:
     # Returns a Service by its namespace and name.
     service: Callable[[str, str], core.Service | None]
     namespace_labels: Callable[[str], Mapping[str, str]]
-    # See `PlanInputs.certificate`.
+    # Returns the TLS certificate in a Secret, by the Secret's namespace and name. The result is an error
+    # message if the certificate is unusable, and None if the Secret does not exist.
     certificate: Callable[[str, str], "CheckedCertificate | str | None"]
-    # Whether the cluster has a pool of load-balancer addresses.
+    # Whether the cluster has a pool of IP addresses that Orchestra itself assigns to LoadBalancer Services.
     has_pool: Callable[[], bool]
-    # Whether a Service leads to the HTTP proxy itself.
+    # Whether this is one of the Services that Orchestra creates to expose the nodes' HTTP proxy.
     is_proxy_service: Callable[[core.Service], bool]
 
 
 class PlanInputs:
     """One plan's view of the cluster. `dependencies` collects the facts that the plan has looked up.
 
-    provided: the facts that each object's plan provides.
+    provided: maps each object to the facts that it provides.
     """
 
     def __init__(self, cluster: ClusterLookups, provided: Relation[ResourceRef, Fact]) -> None:
@@ -147,7 +149,8 @@ class PlanInputs:
             message = f'The Service "{name}" does not exist in the namespace "{namespace}"'
             raise UnresolvedReference("BackendNotFound", message)
         if service.spec.type == "ExternalName":
-            # The specification advises against them, because they lead into any namespace: CVE-2021-25740.
+            # Its DNS name could point to a Service of another namespace, without a ReferenceGrant. The
+            # Gateway API therefore advises against such backends (CVE-2021-25740).
             raise UnresolvedReference(
                 "InvalidKind", f'The Service "{name}" is an ExternalName, which is not supported'
             )
@@ -167,7 +170,7 @@ class PlanInputs:
         return self._cluster.certificate(namespace, name)
 
     def has_pool(self) -> bool:
-        """Whether the cluster has addresses for load balancers."""
+        """Whether the cluster has a pool of IP addresses for LoadBalancer Services."""
         self.dependencies[POOL_FACT] = None
         return self._cluster.has_pool()
 
